@@ -12,7 +12,6 @@ use std::io;
 use std::time::Duration;
 
 use outboxd::policy::Settlement;
-use outboxd::postgres::{Client, NoTls};
 use outboxd::relay::{Happening, Stopped};
 use outboxd::{Monitor, NewEvent, Relay};
 use serde_json::json;
@@ -20,11 +19,11 @@ use serde_json::json;
 fn main() -> Result<(), Box<dyn Error>> {
     let servers = common::Servers::from_environment()?;
     servers.prepare("note.written")?;
-    let mut client = Client::connect(&servers.database_url, NoTls)?;
 
     // This application does not use stage 1, so the relay may send an event at once. With the default `min_age` of 30
     // s, a new event would not be due when the relay is woken.
     let settings = servers.settings().min_age(Duration::ZERO).build()?;
+    let mut client = settings.connect()?;
 
     let mut relay = Relay::with(settings).observed_by(move |happening| match happening {
         // This callback runs on the relay's thread, and blocks the relay while it runs. So it should only count events,

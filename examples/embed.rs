@@ -14,7 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use outboxd::config::NewRoute;
-use outboxd::postgres::{Client, NoTls, Transaction};
+use outboxd::postgres::{Client, Transaction};
 use outboxd::relay::{Answer, Stopped};
 use outboxd::{NewEvent, Relay, Stage1};
 use serde_json::json;
@@ -28,10 +28,6 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 fn main() -> Result<()> {
     let servers = common::Servers::from_environment()?;
     servers.prepare("orders")?;
-    let mut client = Client::connect(&servers.database_url, NoTls)?;
-    client.batch_execute(
-        "create table if not exists example_orders (id bigserial primary key, item text not null)",
-    )?;
 
     // The relay sends every event that stage 1 has not sent. It waits until an event is `min_age` old, so that stage 1
     // can go first. `interval` and `min_age` are 30 s by default, and are shorter here to keep the example quick.
@@ -43,6 +39,11 @@ fn main() -> Result<()> {
         .interval(Duration::from_secs(1))
         .min_age(Duration::from_secs(2))
         .build()?;
+    let mut client = settings.connect()?;
+    client.batch_execute(
+        "create table if not exists example_orders (id bigserial primary key, item text not null)",
+    )?;
+
     let relay = Relay::with(settings.clone()).spawn()?;
     // An application needs only one `Stage1`. Clone it for other threads; calls that overlap are sent in one batch.
     let stage1 = Stage1::start_with(settings)?;

@@ -10,11 +10,10 @@
 //!
 //! ```no_run
 //! use outboxd::inbox;
-//! use outboxd::postgres::{Client, NoTls};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let message_id = "01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W";
-//! let mut client = Client::connect("postgres://billing@localhost/billing", NoTls)?;
+//! let mut client = outboxd::connect("postgres://billing@localhost/billing")?;
 //! // For each message that arrives:
 //! let mut tx = client.transaction()?;
 //! if inbox::first_time(&mut tx, "billing", message_id)? {

@@ -22,9 +22,7 @@ fn build_application() -> TempDir {
 
         [dependencies]
         outboxd.path = {:?}
-        native-tls = '0.2'
-        postgres-native-tls = '0.5'
-        r2d2_postgres = '0.18'
+        r2d2 = '0.8'
         serde_json = '1'
 
         [lints.rust]
@@ -137,6 +135,7 @@ fn assert_refuses_unverified_servers() {
     let cases = [
         (&right, "sslmode=verify-full".into(), &[][..]),
         (&right, verify_full(other_ca), &system_ca),
+        (&right, String::new(), &[("PGSSLMODE", "verify-full")]),
         (&wrong_name, verify_full(ca), &[]),
         (&plain, "sslmode=verify-full".into(), &system_ca),
         (&plain, "sslrootcert=system".into(), &system_ca),
@@ -144,7 +143,7 @@ fn assert_refuses_unverified_servers() {
 
     let services = cases.map(|(server, parameters, variables)| {
         let url = format!("{}?{parameters}", server.url("postgres"));
-        let service = start_service(&[&[("DATABASE_URL", url.as_str())], variables].concat());
+        let service = start_service(&[&servers_env(&url, "amqp://127.0.0.1:1"), variables].concat());
         (url, service)
     });
     for (url, service) in services {

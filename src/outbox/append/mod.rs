@@ -41,12 +41,11 @@ const FIRST_KEYS_MAX: usize = 110;
 ///
 /// ```no_run
 /// use outboxd::config::TableName;
-/// use outboxd::postgres::{Client, NoTls};
 /// use outboxd::{NewEvent, Writer};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let writer = Writer::new(TableName::parse("app.events").ok_or("no table's name")?);
-/// let mut client = Client::connect("postgres://app@localhost/app", NoTls)?;
+/// let mut client = outboxd::connect("postgres://app@localhost/app")?;
 /// let mut tx = client.transaction()?;
 /// writer.append(&mut tx, &NewEvent::new("order.paid"))?;
 /// tx.commit()?;
@@ -266,10 +265,9 @@ fn at_once(events: &[NewEvent]) -> usize {
 ///
 /// ```no_run
 /// use outboxd::NewEvent;
-/// use outboxd::postgres::{Client, NoTls};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let mut client = Client::connect("postgres://app@localhost/app", NoTls)?;
+/// let mut client = outboxd::connect("postgres://app@localhost/app")?;
 /// let mut tx = client.transaction()?;
 /// tx.execute("update orders set status = 'paid' where id = $1", &[&7])?;
 /// let event = NewEvent::new("order.paid").payload(r#"{"order": 7}"#);
@@ -314,10 +312,9 @@ pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Res
 ///
 /// ```no_run
 /// use outboxd::NewEvent;
-/// use outboxd::postgres::{Client, NoTls};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let mut client = Client::connect("postgres://app@localhost/app", NoTls)?;
+/// let mut client = outboxd::connect("postgres://app@localhost/app")?;
 /// let mut tx = client.transaction()?;
 /// outboxd::lock_keys(&mut tx, &["order-7"])?;
 /// tx.execute("update orders set status = 'paid' where id = $1", &[&7])?;

@@ -47,16 +47,15 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 ///
 /// ```no_run
 /// use std::time::Duration;
-/// use outboxd::postgres::{Client, NoTls};
 /// use outboxd::{NewEvent, Relay, Settings, Stage1};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let database = "postgres://shop@localhost/shop";
 /// let settings = Settings::builder(database, "amqp://shop@localhost").build()?; // keep the default min_age
 /// let relay = Relay::with(settings.clone()).spawn()?;
-/// let stage1 = Stage1::start_with(settings)?;
+/// let stage1 = Stage1::start_with(settings.clone())?;
 ///
-/// let mut client = Client::connect(database, NoTls)?;
+/// let mut client = settings.connect()?;
 /// let mut tx = client.transaction()?;
 /// let event_id = outboxd::append(&mut tx, &NewEvent::new("order.paid").payload(r#"{"order":7}"#))?;
 /// tx.commit()?;

@@ -2,6 +2,7 @@
 
 mod background;
 pub mod compile;
+mod connect;
 mod examples;
 mod manual;
 mod remedies;

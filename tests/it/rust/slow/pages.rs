@@ -58,16 +58,16 @@ fn the_first_program_of_the_rustdoc_publishes_its_event() {
 #[test]
 fn the_service_of_the_manual_and_its_test_publish_their_events() {
     let replacement = r#"
-        struct Pool(String);
+        struct Pool(Settings);
 
         impl Pool {
             fn get(&self) -> Result<Client> {
-                Ok(Client::connect(&self.0, outboxd::postgres::NoTls)?)
+                Ok(self.0.connect()?)
             }
         }
 
         fn pool() -> Result<Pool> {
-            Ok(Pool(env::var("DATABASE_URL")?))
+            Ok(Pool(settings()?))
         }
 
         fn main() -> Result<()> {
