@@ -59,6 +59,31 @@ select
         from pg_index, pg_get_indexdef(indexrelid) as sql
         where indrelid = attrelid and indisvalid and indpred is not null
     ), false) as has_due_indexes,
+    -- This is null without the index of secret events, and otherwise says whether that index has ever had an entry. Until
+    -- then a B-tree has one page. So a relay learns of secret events without a statement of its own.
+    case when attname = 'headers' then (
+        with recursive part (index, is_history) as (
+            select indexrelid, false
+            from pg_index
+            where indrelid = attrelid and indisvalid and indpred is not null
+                and strpos(pg_get_expr(indpred, indrelid), '"x_outboxd_secret"') > 0
+            union all
+            select inhrelid, is_history or exists (
+                select
+                from pg_index
+                join pg_class on pg_class.oid = indrelid
+                where indexrelid = inhrelid and pg_get_expr(relpartbound, 0) = 'FOR VALUES IN (''PUBLISHED'')'
+            )
+            from part, lateral (select inhrelid from pg_inherits where inhparent = index offset 0) as children
+        )
+        -- Asking for a size locks the index, so the history's partitions are judged by their statistics. New events are
+        -- written elsewhere.
+        select bool_or(case
+            when is_history then (select relpages > 1 from pg_class where pg_class.oid = index)
+            else pg_relation_size(index) > current_setting('block_size')::integer
+        end)
+        from part
+    ) end as has_had_secrets,
     attgenerated <> '' or attidentity <> '' as is_generated,
     coalesce(pg_get_expr(adbin, adrelid), (select typdefault from pg_type where oid = atttypid)) as default,
     -- `unlisted` has the statuses that are missing from the column's enum, or from a CHECK that looks like a list of

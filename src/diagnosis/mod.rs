@@ -13,6 +13,7 @@ pub(crate) mod events;
 mod listen;
 mod queues;
 mod routing;
+mod secrets;
 mod server_state;
 pub(crate) mod sources;
 pub(crate) mod split;
@@ -23,7 +24,7 @@ use crate::config::read::Input;
 use crate::config::settings::{Settings, part};
 use crate::error::finding::{Finding, State};
 use crate::error::item;
-use crate::outbox::Inspector;
+use crate::outbox::{Inspector, Outbox};
 use crate::route;
 use split::OtherRoutes;
 
@@ -134,6 +135,9 @@ pub(crate) fn check(subject: &Subject) -> Report {
         // The warning that no relay seems to run is left out if an error already explains why events wait.
         let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);
         findings.extend(events::check(settings, could_send));
+        let unerased =
+            secrets::unerased(&mut Outbox::with(settings), alerts::usually_late_after(settings), true);
+        findings.extend(unerased.unwrap_or_else(|error| Some(database::unchecked(secrets::ITEM, &error))));
     }
     Report { findings, routes }
 }

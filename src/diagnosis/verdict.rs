@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{ServerState, alerts, copies, queues, sources, split};
+use super::{ServerState, alerts, copies, queues, secrets, sources, split};
 use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server};
@@ -95,6 +95,7 @@ fn check_database(
     }
     findings.extend(alerts::of_hidden_rows(&facts, table));
     findings.extend(alerts::of_events(&facts, late_after, settings));
+    findings.extend(secrets::unerased(outbox, late_after, false)?);
     for survey in sources::survey(outbox, Counting::Late(late_after))? {
         findings.extend(alerts::of_source(&grouped(&survey.findings), table));
         findings.extend(alerts::of_late_rows(&survey, late_after, table));

@@ -42,6 +42,7 @@ impl Outbox {
             config: self.config.clone(),
             pool,
             early_attempts,
+            cues: self.cues.clone(),
             ..*self
         };
         // If the thread cannot be spawned, `reply` is dropped, and `take_back_pool` reports that as an error.

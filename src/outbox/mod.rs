@@ -94,6 +94,7 @@ pub use postgres;
 
 use crate::config::url::database::DatabaseAddress;
 use claim::timeouts::TimeoutLimit;
+use operate::erase::Cues;
 use pool::{Pool, PooledSession};
 use settle::early::Attempts;
 pub(crate) use table::row_security;
@@ -113,6 +114,7 @@ pub struct Outbox {
     few_scheduled_until: Instant,
     /// The attempts that the current drain must not repeat, although the table may show them as due.
     early_attempts: Vec<Attempts>,
+    pub(crate) cues: Cues,
 }
 
 impl std::fmt::Debug for Outbox {
@@ -141,6 +143,7 @@ impl Outbox {
             timeout_limit: TimeoutLimit::NONE,
             few_scheduled_until: Instant::now(),
             early_attempts: Vec::new(),
+            cues: Cues::new(),
         }
     }
 

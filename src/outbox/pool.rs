@@ -16,7 +16,8 @@ use super::claim::queries::Begun;
 use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, SessionOpener};
 use super::inspect::{Announcement, Peers};
-use super::sql::Statements;
+use super::operate::erase::Cue;
+use super::sql::{SecretIndex, Statements};
 use super::table::definition::TableDefinition;
 use super::{Outbox, table};
 
@@ -167,6 +168,9 @@ impl Outbox {
         pooled.ahead = None;
         pooled.announce(&self.database, self.pool.announcement.as_ref())?;
         self.pool.peers = pooled.peers.take().or(self.pool.peers.take());
+        if pooled.statements.capabilities.secret_index == SecretIndex::Used {
+            self.cues.give(Cue::Secrets);
+        }
         pooled.run(work)
     }
 

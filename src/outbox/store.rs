@@ -5,10 +5,12 @@ use std::time::Instant;
 
 use crate::clock::Timed;
 use crate::error::Result;
+use crate::message::secret::{SECRET, has_mark};
 use crate::policy::Settlement;
 
 use super::inspect::{Announcement, Conditions, Meeting, Peers};
 use super::lend::Task;
+use super::operate::erase::Cue;
 use super::settle::{self, Settling, late};
 use super::{Batch, Claim, ClaimRequest, Late, LateConfirm, Lease, Outbox, Settled};
 
@@ -97,7 +99,14 @@ impl Store for Outbox {
     fn begin_claim(&mut self, mut request: ClaimRequest) -> Self::Claiming {
         self.early_attempts.retain(|attempts| attempts.are_early_in(request.drain_began));
         request.excluded.rows.extend(self.early_attempts.iter().flat_map(|attempts| &attempts.rows));
-        self.lend_pool(|outbox| outbox.claim_batch(request))
+        self.lend_pool(|outbox| {
+            let claimed = outbox.claim_batch(request)?;
+            // The session may be older than the table's first secret event.
+            if claimed.batch.events.iter().any(|event| has_mark(&event.headers, SECRET)) {
+                outbox.cues.give(Cue::Secrets);
+            }
+            Ok(claimed)
+        })
     }
 
     fn wait_for_claim(

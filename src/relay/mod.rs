@@ -73,6 +73,7 @@ use crate::config::Settings;
 use crate::error::{Error, Server};
 use crate::event::Tally;
 use crate::outbox::Outbox;
+use crate::outbox::operate::erase::Cue;
 use crate::source::Mover;
 
 pub use crate::error::finding::{Finding, State};
@@ -93,6 +94,7 @@ use concurrency::DrainMode;
 use destinations::State as DestinationState;
 use engine::Engine;
 use first_confirm::FirstConfirm;
+use host::eraser::Eraser;
 use host::retention::Retention;
 use limits::RunLimits;
 use report::LogScope;
@@ -150,6 +152,10 @@ impl Tick {
     pub fn is_complete(&self) -> bool {
         self.trouble.is_none() && !self.stopped && !self.more && !self.tally.leaves_work()
     }
+
+    fn has_trouble_at(&self, server: Server) -> bool {
+        self.trouble.as_ref().is_some_and(|trouble| trouble.error.server() == server)
+    }
 }
 
 /// The relay for one table and one broker. It keeps its connections to both from tick to tick.
@@ -170,6 +176,9 @@ impl Tick {
 /// events. A host of `tick` or `drain` gets them from [`outbox().advice()`](Outbox::advice). It deletes old events with
 /// [`Outbox::purge`]; only a `retention` of zero works in all four ways.
 ///
+/// All four ways erase the payloads of finished [secret](crate::message::SECRET) events. `spawn` and `run` do so about
+/// twice a minute, on one more database session, and the others before they return.
+///
 /// If every exchange of the routes is missing, a new `spawn` or `run` holds their events back, while repeated calls of
 /// `drain` or `tick` make them DEAD. `docs/monitoring.md` has the conditions.
 ///
@@ -180,6 +189,7 @@ pub struct Relay {
     walk: Walk,
     sources: Sources,
     retention: Retention,
+    eraser: Eraser,
     first_confirm: FirstConfirm,
     snapshot_log: SnapshotLog,
     /// The moment at which `run` last checked the table for problems, such as a missing index.
@@ -206,6 +216,7 @@ impl Relay {
             walk: Walk::new(),
             sources: Sources::default(),
             retention: Retention::default(),
+            eraser: Eraser::default(),
             first_confirm: FirstConfirm::new(),
             snapshot_log: SnapshotLog::default(),
             inspected: None,
@@ -296,6 +307,7 @@ impl Relay {
         // Other relays may wait on the caller's signal, and each clone gets every nudge.
         let stop = &stop.clone();
         let _wake_up = self.wake_up(stop);
+        let _erasing = Eraser::start(&self.engine.config, &self.engine.table);
         let mut total = Tally::default();
         let mut next_poll = Instant::now();
         let mut has_checked_setup = false;
@@ -361,11 +373,14 @@ impl Relay {
     /// Keeps a database session during an outage of the broker, in which no tick gets as far as the database. If the
     /// database restarted meanwhile, a stand-by would otherwise take this relay to be gone.
     fn stay_visible(&mut self, tick: &Tick, stop: &Stop) {
-        let lacks_broker =
-            tick.trouble.as_ref().is_some_and(|trouble| trouble.error.server() == Server::Broker);
-        if lacks_broker && self.engine.admission.is_working() && !stop.requested() {
+        if !tick.has_trouble_at(Server::Broker) || stop.requested() {
+            return;
+        }
+        if self.engine.admission.is_working() {
             // An error is ignored here, because a tick reports it once the broker is back.
             self.outbox().lend_pool_and_wait(Outbox::stay_visible, || stop.requested());
+        } else {
+            self.engine.table.cues.give(Cue::NoSession);
         }
     }
 
@@ -444,15 +459,37 @@ impl Relay {
     /// An event that is claimed a second time, because its connection was lost before it was sent, counts once.
     pub fn tick_within(&mut self, stop: &Stop, time: Option<Duration>, events: Option<u64>) -> Tick {
         self.engine.report.logs = LogScope::Events;
-        self.engine.limits = RunLimits::new(time.map(clock::after), events);
-        self.tick_while(stop, &AWAITED_BY_TICK, |tick, engine| tick.more && !engine.limits.are_reached())
+        let until = time.map(clock::after);
+        self.engine.limits = RunLimits::new(until, events);
+        let tick =
+            self.tick_while(stop, &AWAITED_BY_TICK, |tick, engine| tick.more && !engine.limits.are_reached());
+        self.erase(&tick, stop, until);
+        tick
     }
 
     /// Works like [`Relay::tick_within`], for a process that exits afterwards.
     pub(crate) fn once(&mut self, stop: &Stop, time: Option<Duration>, events: Option<u64>) -> Tick {
         self.engine.report.logs = LogScope::Events;
-        self.engine.limits = RunLimits::new(time.map(clock::after), events);
-        self.tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| tick.more && !engine.limits.are_reached())
+        let until = time.map(clock::after);
+        self.engine.limits = RunLimits::new(until, events);
+        let tick = self
+            .tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| tick.more && !engine.limits.are_reached());
+        if tick.has_trouble_at(Server::Broker) {
+            self.engine.table.cues.give(Cue::NoSession);
+        }
+        self.erase(&tick, stop, until);
+        tick
+    }
+
+    /// Erases secret events at the end of a tick. Like the events in flight, this gets half of `grace` after `until`.
+    fn erase(&mut self, tick: &Tick, stop: &Stop, until: Option<Instant>) {
+        if stop.requested() || tick.has_trouble_at(Server::Database) {
+            return;
+        }
+        let stop = stop.alias();
+        let overtime = self.engine.config.grace / 2;
+        let is_cancelled = move || stop.requested() || until.is_some_and(|until| until.elapsed() > overtime);
+        self.eraser.erase_now(&mut self.engine.table, is_cancelled);
     }
 
     /// Publishes events until none is due, and retries after transient errors and after a rejected login at the
@@ -474,6 +511,7 @@ impl Relay {
             let pause = if tick.more { Some(Duration::ZERO) } else { engine.report.health.retry_after(left) };
             pause.is_some_and(|pause| pause < left && !stop.wait_until(clock::after(pause)))
         });
+        self.erase(&tick, stop, Some(until));
         if tick.trouble.is_none() {
             tick.trouble = self.sources.error().map(Trouble::new);
         }

@@ -12,6 +12,7 @@ mod blocked;
 mod change;
 pub(crate) mod checkpoint;
 mod edit;
+pub(crate) mod erase;
 pub(crate) mod filter;
 mod hidden;
 pub(crate) mod list;

@@ -53,6 +53,8 @@ const PARTS: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
 pub(crate) struct Capabilities {
     /// A SQL expression for the payload, whose `octet_length` is the size of the published message body.
     pub(super) payload_text: &'static str,
+    /// A SQL literal for the payload of an erased event.
+    pub(super) empty_payload: &'static str,
     /// The maximum number of characters that `last_error` can store.
     pub(super) last_error_max: usize,
     /// True if the table allows duplicate or null ids.
@@ -66,10 +68,20 @@ pub(crate) struct Capabilities {
     pub(super) changed_history: ChangedRows,
     /// True if the table has the indexes that `sql/scheduled.sql` needs.
     pub(super) has_due_indexes: bool,
+    pub(super) secret_index: SecretIndex,
     /// The largest rounding error of a time in `created_at`, such as half a second for `timestamp(0)`.
     pub(super) created_at_rounding: Duration,
     /// The largest rounding error of a time in `last_retried_at`.
     pub(super) last_retried_at_rounding: Duration,
+}
+
+/// The state of the index of secret events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SecretIndex {
+    Missing,
+    /// The index has had no entry since it was built, so no event is secret.
+    Unused,
+    Used,
 }
 
 /// How an UPDATE or DELETE finds its rows. Each variant is a part in `sql/indexes.sql`, which says when it is needed.
@@ -95,6 +107,7 @@ impl Default for Capabilities {
     fn default() -> Self {
         Self {
             payload_text: "payload",
+            empty_payload: "''",
             last_error_max: 1 << 30,
             loose_ids: false,
             has_id_index: true,
@@ -102,6 +115,7 @@ impl Default for Capabilities {
             changed_rows: ChangedRows::Id,
             changed_history: ChangedRows::Id,
             has_due_indexes: false,
+            secret_index: SecretIndex::Missing,
             created_at_rounding: Duration::ZERO,
             last_retried_at_rounding: Duration::ZERO,
         }
@@ -126,6 +140,7 @@ impl Statements {
             ("replays", quoted_replays(&database.table)),
             ("holding", holding(on_dead).into()),
             ("payload_text", capabilities.payload_text.into()),
+            ("empty_payload", capabilities.empty_payload.into()),
             ("last_error_max", capabilities.last_error_max.to_string()),
             ("loose_ids", capabilities.loose_ids.to_string()),
             ("has_due_indexes", capabilities.has_due_indexes.to_string()),

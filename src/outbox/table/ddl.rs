@@ -11,7 +11,8 @@ use crate::text::quote_literal;
 pub(super) const COLUMNS: &str = concat!(schema!("0014_event_outbox"), "\n", schema!("0017_expired_at"));
 pub(super) const VALIDATION: &str = schema!("0007_validation");
 const AUTOVACUUM: &str = schema!("0003_autovacuum");
-const INDEXES: &str = concat!(schema!("0002_indexes"), "\n", schema!("0016_due"));
+const INDEXES: &str =
+    concat!(schema!("0002_indexes"), "\n", schema!("0016_due"), "\n", schema!("0020_secret"));
 
 const ABOUT_AUTOVACUUM: &str = "\
 -- Each event leaves a dead row, over which the relay has to step, so autovacuum must run earlier than by default.
@@ -27,18 +28,20 @@ pub(super) enum Index {
     Refused,
     Due,
     Expiring,
+    Secret,
     EventId,
     EventText,
 }
 
 impl Index {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::Unfinished,
         Self::Keys,
         Self::Held,
         Self::Refused,
         Self::Due,
         Self::Expiring,
+        Self::Secret,
         Self::EventId,
         Self::EventText,
     ];
@@ -66,6 +69,7 @@ impl Index {
             Self::Refused => "refused",
             Self::Due => "due",
             Self::Expiring => "expiring",
+            Self::Secret => "secret",
             Self::EventId => "event_id",
             Self::EventText => "event_text",
         }

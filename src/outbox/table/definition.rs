@@ -13,7 +13,9 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, Capabilities, ChangedRows, ClientExt, from_row, quoted_table, values};
+use crate::outbox::sql::{
+    self, Capabilities, ChangedRows, ClientExt, SecretIndex, from_row, quoted_table, values,
+};
 use crate::shell;
 
 const TEXTS: &[&str] = &["text", "character varying", "character"];
@@ -58,14 +60,17 @@ pub(crate) struct PayloadType {
     as_text: &'static str,
     /// An SQL expression that converts an appended text payload to the column's type.
     pub(crate) of_text: &'static str,
+    /// An SQL literal for the emptiest value of the type.
+    empty: &'static str,
 }
 
 impl PayloadType {
-    pub(crate) const TEXT: Self = Self { name: "text", as_text: "payload", of_text: "payload" };
+    pub(crate) const TEXT: Self = Self { name: "text", as_text: "payload", of_text: "payload", empty: "''" };
     pub(crate) const BYTEA: Self =
         Self { name: "bytea", of_text: "convert_to(payload, 'UTF8')", ..Self::TEXT };
-    const JSON: Self = Self { name: "json", as_text: "payload::text", of_text: "payload::json" };
-    const JSONB: Self = Self { name: "jsonb", as_text: "payload::text", of_text: "payload::jsonb" };
+    const JSON: Self =
+        Self { name: "json", as_text: "payload::text", of_text: "payload::json", empty: "'null'" };
+    const JSONB: Self = Self { name: "jsonb", of_text: "payload::jsonb", ..Self::JSON };
 }
 
 /// One column of the table, as `sql::table::COLUMNS` describes it.
@@ -100,6 +105,8 @@ pub(super) struct Column {
     /// This is true if the column is `available_at` and the table has the indexes that let a poll skip scheduled
     /// events.
     has_due_indexes: bool,
+    /// This is set if the column is `headers` and the table has the index of secret events.
+    has_had_secrets: Option<bool>,
     pub(super) is_generated: bool,
     pub(super) default: Option<String>,
     unlisted: Vec<String>,
@@ -111,7 +118,7 @@ impl Column {
         Ok(from_row!(row => Self {
             name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
             is_first_in_index, is_later_in_index, partition_key, may_read_ctid, has_due_indexes, default, unlisted,
-            precision; length
+            has_had_secrets, precision; length
         }))
     }
 
@@ -233,6 +240,7 @@ impl TableDefinition {
         let rounding = |name| self.column(name).map_or(Duration::ZERO, Column::rounding);
         Capabilities {
             payload_text: self.payload().as_text,
+            empty_payload: self.payload().empty,
             last_error_max: self.last_error_max(),
             loose_ids: id.is_some_and(Column::has_loose_ids),
             // Each partition may have an index of its own. If one lacks it, `check` says so.
@@ -241,6 +249,11 @@ impl TableDefinition {
             changed_rows: id.map_or(ChangedRows::Id, Column::changed_rows),
             changed_history: id.map_or(ChangedRows::Id, Column::changed_history),
             has_due_indexes,
+            secret_index: match self.column("headers").and_then(|column| column.has_had_secrets) {
+                None => SecretIndex::Missing,
+                Some(false) => SecretIndex::Unused,
+                Some(true) => SecretIndex::Used,
+            },
             created_at_rounding: rounding("created_at"),
             last_retried_at_rounding: rounding("last_retried_at"),
         }

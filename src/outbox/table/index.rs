@@ -9,7 +9,7 @@ use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::item;
 use crate::error::remedy::{Command, Remedy};
-use crate::outbox::sql::{self, ChangedRows, ClientExt, quoted_table, values};
+use crate::outbox::sql::{self, ChangedRows, ClientExt, SecretIndex, quoted_table, values};
 
 /// The state of one of outboxd's indexes in the database, which is looked up by its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,6 +51,9 @@ pub(super) fn optional(client: &mut Client, definition: &TableDefinition) -> Que
     if !definition.capabilities().has_due_indexes {
         lacking.extend(Index::FOR_SCHEDULED);
     }
+    if definition.capabilities().secret_index == SecretIndex::Missing {
+        lacking.push(Index::Secret);
+    }
     Ok(lacking)
 }
 
@@ -79,6 +82,8 @@ pub(super) fn findings(
         let lacks = format!("table {table} lacks the index {name}");
         let (what, remedy) = match state(client, table, index)? {
             IndexState::Usable => continue,
+            // Only a table with secret events needs this index, and `diagnosis/secrets.rs` looks for those.
+            IndexState::Missing if index == Index::Secret => continue,
             IndexState::Missing if index.is_required() => (lacks, run),
             IndexState::Missing if index.is_for_scheduled() => {
                 (lacks + ", so each poll reads all scheduled events", run)
@@ -166,6 +171,7 @@ fn fragments(index: Index) -> Option<&'static [&'static str]> {
         Index::Refused => Some(&["(id)", "'FAILED'", "'DEAD'"]),
         Index::Due => Some(&["last_retried_at", "available_at", ", id)", "'WAITING'", "'FAILED'"]),
         Index::Expiring => Some(&["(expired_at)", "available_at", "'WAITING'", "'FAILED'"]),
+        Index::Secret => Some(&["x_outboxd_secret", "COLLATE \"C\"", ", id)", "'WAITING'", "'FAILED'"]),
         Index::EventId | Index::EventText => None,
     }
 }

@@ -32,7 +32,7 @@ const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The printed SQL begins with this comment.
 const ABOUT_FILE: &str = "\
--- This file makes the outbox of outboxd: a table, six partial indexes, and three functions with which applications
+-- This file makes the outbox of outboxd: a table, seven partial indexes, and three functions with which applications
 -- append events. It can be applied again: it then adds what the table lacks, and updates the functions.
 --
 -- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the
@@ -160,10 +160,12 @@ fn plain_index(client: &mut Client, table: &TableName, index: Index, action: Ind
 }
 
 /// Builds one index, and returns true if it was built. Returns false if the index is optional and a value is too long
-/// for it, or if it is for scheduled events and the role may not create it. [`upgrade`] explains why that is no error.
+/// for it, or if it is for scheduled or secret events and the role may not create it. [`upgrade`] explains why that is
+/// no error.
 fn build_index(client: &mut Client, relation: &Relation, index: Index) -> QueryResult<bool> {
     let table = &relation.table;
     let perform = if relation.is_partitioned { partition::index } else { plain_index };
+    let is_upgrade = index.is_for_scheduled() || index == Index::Secret;
     match perform(client, table, index, IndexAction::Build) {
         Err(error) if !index.is_required() && error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
             perform(client, table, index, IndexAction::DropIncomplete)?;
@@ -173,9 +175,7 @@ fn build_index(client: &mut Client, relation: &Relation, index: Index) -> QueryR
             );
             Ok(false)
         }
-        Err(error) if index.is_for_scheduled() && error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-            Ok(false)
-        }
+        Err(error) if is_upgrade && error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(false),
         built => built.map(|()| true),
     }
 }

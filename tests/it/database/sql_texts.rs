@@ -25,6 +25,7 @@ const SAMPLES: Texts = &[
     ("created_at_rounding", "0.5"),
     ("default", "'NEW'"),
     ("direction", "asc"),
+    ("empty_payload", "''"),
     ("ends", "{recent}"),
     ("few_events", "64"),
     ("first", "1 as n"),

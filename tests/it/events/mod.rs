@@ -6,6 +6,7 @@ mod blank;
 mod clocks;
 mod consumers;
 mod due;
+mod erasing;
 mod manual;
 mod order;
 mod payload;

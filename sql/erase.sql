@@ -1,0 +1,91 @@
+-- These statements erase the payloads of secret events, and find out whether that fails. secret.sql says which events are
+-- secret.
+
+-- part: is_past_backlog
+-- Yields 0 for a WAITING or FAILED event, and otherwise 1. This is the first column of the partial index of secret events,
+-- so a search need not step over a backlog. No other index has that order (see indexes.sql).
+(case when status in ('WAITING', 'FAILED') then 0 else 1 end)
+
+-- part: is_erasable
+-- True if an event is secret, and nobody needs its payload any more. A DEAD event can be retried until its deadline.
+-- Index: the partial index of secret events.
+{mentions_secret} and {is_past_backlog} between 1 and 1 and {is_secret}
+    and (status::text in ('PUBLISHED', 'EXPIRED', 'SKIPPED') or status::text = 'DEAD' and {is_overdue}) is true
+
+-- name: erasable
+-- Lists the next rows to erase. Locks: none.
+-- $after int8: the last id of the previous list
+-- $rows_max int8
+select id::bigint
+from {table} as outbox
+where {is_erasable} and id > $after
+order by {is_past_backlog}, outbox.id
+limit $rows_max
+
+-- name: erase
+-- Empties the payloads, and renames the mark in the text of the headers, which keeps the other headers as they were written.
+-- The lock tests the row again, so an event that an operator has just retried keeps its payload. A row that another
+-- session has locked is left for the next pass.
+-- Index: primary key. Locks: the rows, until the commit.
+-- $ids int8[]
+update {table}
+set payload = {empty_payload},
+    headers = regexp_replace(
+        headers::text collate "C", E'(?<!\\\\)"x[-_]outboxd[-_]secret"(?=\\s*:)', '"x-outboxd-erased"', 'gi'
+    )::json
+where {is_erasable} and id = any(array(
+    select id
+    from {table} as found
+    where {is_erasable} and id = any($ids)
+    order by {is_past_backlog}, found.id
+    for no key update skip locked
+))
+returning id::bigint
+
+-- name: overdue
+-- Describes the oldest rows that wait to be erased. `late` is the first that has waited for $age seconds, and `sent` is the
+-- first that is PUBLISHED. Locks: none.
+-- $rows_max int8
+select min(id) filter (where is_late) as late, min(id) filter (where is_sent) as sent
+from (
+    select id::bigint, coalesce({finished_before}, true) as is_late, status::text = 'PUBLISHED' as is_sent
+    from {table} as outbox
+    where {is_erasable}
+    order by {is_past_backlog}, outbox.id
+    limit $rows_max
+) as erasable
+
+-- name: roles
+-- Returns whether this role may erase, and whether a relay with another role seems to do it. The table's owner and the
+-- superusers always could, so they count only while outboxd has a session of theirs.
+-- Reads the catalog only.
+-- $table text: the table's quoted name
+select
+    current_user::text as role,
+    bool_or(rolname = current_user) is true as may_erase,
+    bool_or(
+        rolcanlogin and not pg_has_role(pg_roles.oid, relowner, 'usage')
+        or pg_roles.oid in (
+            select usesysid from pg_stat_activity where datname = current_database() and application_name like 'outboxd%'
+        )
+    ) is true as has_eraser
+from pg_class, pg_roles
+where pg_class.oid = to_regclass($table)
+    and has_column_privilege(pg_roles.oid, pg_class.oid, 'payload', 'update')
+    and has_column_privilege(pg_roles.oid, pg_class.oid, 'headers', 'update')
+
+-- name: among_unfinished
+-- Looks for a secret event among the newest unfinished ones, in a table without the index of secret events.
+-- Index: the partial index on the ids of unfinished rows. Locks: none.
+-- $rows_max int8
+select min(id)::bigint as first
+from (select id, headers from {table} where status in ('WAITING', 'FAILED') order by id desc limit $rows_max) as newest
+where {is_secret}
+
+-- name: among_newest
+-- Works like `among_unfinished`, for the newest rows of any status.
+-- Index: primary key. Locks: none.
+-- $rows_max int8
+select min(id)::bigint as first
+from (select id, headers from {table} order by id desc limit $rows_max) as newest
+where {is_secret}

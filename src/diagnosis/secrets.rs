@@ -1,0 +1,47 @@
+//! Judges whether secret events are erased as they should be, for `outboxd alerts` and `outboxd check`.
+
+use std::time::Duration;
+
+use crate::error::finding::Finding;
+use crate::error::remedy::Remedy;
+use crate::error::{Kind, Result, Server};
+use crate::outbox::Outbox;
+use crate::outbox::operate::erase::{Unerased, build_index, grant};
+use crate::text::{self, quote_identifier};
+
+pub(super) const ITEM: &str = "unerased";
+
+/// Returns an error finding if a secret event keeps its payload. See [`Outbox::unerased`] for the parameters.
+pub(super) fn unerased(
+    outbox: &mut Outbox,
+    late_after: Duration,
+    reads_partitions: bool,
+) -> Result<Option<Finding>> {
+    let Some(unerased) = outbox.unerased(late_after, reads_partitions)? else { return Ok(None) };
+    let table = outbox.table();
+    let (kind, text, remedy) = match unerased {
+        Unerased::NoIndex { row } => (
+            Kind::Configuration,
+            format!("no relay can erase the secret event in row {row}, because table {table} lacks an index"),
+            build_index(table),
+        ),
+        Unerased::NoGrant { row, role } => (
+            Kind::Denied(Server::Database),
+            format!("the secret event in row {row} was published, and role {role} may not erase it"),
+            Remedy::step("if the relay logs in as this role, run:", grant(table, &quote_identifier(&role))),
+        ),
+        Unerased::Late { row } => (
+            Kind::Configuration,
+            format!(
+                "the secret event in row {row} still has its payload, over {} after it was finished",
+                text::age(late_after)
+            ),
+            Remedy::step(
+                "is a relay running, in a version that erases? If so, its log says whether a trigger or a constraint \
+                 rejects the update; if its role lacks the privilege, put that role's name into:",
+                grant(table, "ROLE"),
+            ),
+        ),
+    };
+    Ok(Some(Finding::error(ITEM, kind, text).with_remedy(remedy)))
+}

@@ -1,0 +1,200 @@
+//! Erases the payloads of secret events that nobody needs any more, and reads the facts that show whether this fails.
+//! This file does not decide when to erase.
+//!
+//! Each batch commits by itself. If the process dies, the other rows keep their mark, and the next pass finds them.
+
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+
+use super::query::{Query, if_denied, read_fact, read_rows};
+use crate::config::TableName;
+use crate::error::remedy::{Command, Remedy};
+use crate::error::{Error, Kind, Result};
+use crate::outbox::Outbox;
+use crate::outbox::sql::{self, Capabilities, SecretIndex, quote_identifier, quoted_table, values};
+use crate::outbox::table::init_command;
+
+/// One transaction erases at most this many rows.
+const BATCH_ROWS: i64 = 500;
+
+/// A pass ends once the table has rejected this many rows, because each leaves errors in the server's log.
+const REJECTED_MAX: usize = 8;
+
+/// A look for events that are not erased reads at most this many rows.
+const SAMPLE_ROWS: i64 = 10_000;
+
+/// A reason to look for events to erase. A relay that gets none sends no statement for erasing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cue {
+    /// A claim has met a secret event, or a session has found that the table has had some.
+    Secrets,
+    /// The broker is down, so the relay may have opened no session that could tell.
+    NoSession,
+}
+
+/// Passes a [`Cue`] from the threads that use the database to the one that erases. At most one cue waits.
+#[derive(Clone)]
+pub(crate) struct Cues {
+    sender: Sender<Cue>,
+    pub(crate) receiver: Receiver<Cue>,
+}
+
+impl Cues {
+    pub(crate) fn new() -> Self {
+        let (sender, receiver) = bounded(1);
+        Self { sender, receiver }
+    }
+
+    pub(crate) fn give(&self, cue: Cue) {
+        let _ = self.sender.try_send(cue);
+    }
+}
+
+/// The reason why a secret event, whose row id each variant has, keeps its payload.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Unerased {
+    NoIndex {
+        row: i64,
+    },
+    /// The role has published the event, as far as anybody can tell, and may not erase it.
+    NoGrant {
+        row: i64,
+        role: String,
+    },
+    /// The event has waited for too long. The role that has looked need not be the relay's.
+    Late {
+        row: i64,
+    },
+}
+
+impl Outbox {
+    pub(crate) fn secret_index(&mut self) -> Result<SecretIndex> {
+        self.with_session(|pooled| Ok(pooled.statements.capabilities.secret_index))
+    }
+
+    /// Erases all events that are ready for it, or stops between two batches if `is_cancelled` returns true. Returns
+    /// how many it has erased.
+    ///
+    /// # Errors
+    /// Fails if the table lacks the index or the role a privilege. If the table rejects some rows, the others are
+    /// erased first.
+    pub(crate) fn erase(&mut self, is_cancelled: impl Fn() -> bool) -> Result<u64> {
+        if self.secret_index()? == SecretIndex::Missing {
+            let what = format!("table {} lacks the index of secret events", self.table());
+            return Err(Error::new(Kind::Configuration, what).with_remedy(build_index(self.table())));
+        }
+
+        let mut erased = 0;
+        let mut rejected = Vec::new();
+        let mut after = i64::MIN;
+        while !is_cancelled() {
+            let parameters = values![after, rows_max = BATCH_ROWS];
+            let found =
+                Query::new("looking for secret events", sql::erase::ERASABLE, parameters).rows(self)?;
+            let rows = found.iter().map(|row| row.get("id")).collect::<Result<Vec<i64>>>()?;
+            erased += self.erase_rows(&rows, &mut rejected)?;
+            match rows.last() {
+                Some(&last) if sql::bigint(rows.len()) == BATCH_ROWS => after = last,
+                _ => break,
+            }
+        }
+        match rejected.first() {
+            Some(&row) => Err(rejection(row)),
+            None => Ok(erased),
+        }
+    }
+
+    fn erase_rows(&mut self, rows: &[i64], rejected: &mut Vec<i64>) -> Result<u64> {
+        // As for a delete, a row that a trigger or a constraint protects must not stop the others.
+        let query =
+            |ids| Query::new("updating the table", sql::erase::ERASE, values![ids]).writing().deleting();
+        let set_aside = |_: &mut Self, row, _| {
+            rejected.push(row);
+            if rejected.len() < REJECTED_MAX { Ok(None) } else { Err(rejection(row)) }
+        };
+        match read_rows(self, rows, query, |_| Ok(1), set_aside) {
+            Ok(counts) => Ok(counts.iter().sum()),
+            Err(error) if matches!(error.kind(), Kind::Denied(_)) => {
+                let Roles { role, may_erase, .. } = self.roles()?;
+                let remedy = Remedy::step("run:", grant(self.table(), &quote_identifier(&role)));
+                Err(if_denied(error, (!may_erase).then_some(remedy)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Looks for a secret event that is not erased as it should be. Without the index, only the newest rows are read,
+    /// and those of a partitioned table's history only if `reads_partitions` is true.
+    pub(crate) fn unerased(
+        &mut self,
+        late_after: Duration,
+        reads_partitions: bool,
+    ) -> Result<Option<Unerased>> {
+        let Capabilities { secret_index, has_id_index, has_partitions, .. } =
+            self.with_session(|pooled| Ok(pooled.statements.capabilities))?;
+        match secret_index {
+            SecretIndex::Unused => Ok(None),
+            SecretIndex::Used => self.overdue(late_after),
+            SecretIndex::Missing => {
+                let reads_history = has_id_index && (reads_partitions || !has_partitions);
+                let statement =
+                    if reads_history { sql::erase::AMONG_NEWEST } else { sql::erase::AMONG_UNFINISHED };
+                let query =
+                    Query::new("looking for secret events", statement, values![rows_max = SAMPLE_ROWS]);
+                match query.row(self) {
+                    Ok(found) => Ok(found.get::<Option<i64>>("first")?.map(|row| Unerased::NoIndex { row })),
+                    Err(error) if error.is_transient() => Err(error),
+                    // Most such tables have no secret event, so their users must not need to read `headers`.
+                    Err(_) => Ok(None),
+                }
+            }
+        }
+    }
+
+    fn overdue(&mut self, late_after: Duration) -> Result<Option<Unerased>> {
+        let parameters = values![rows_max = SAMPLE_ROWS, age = sql::seconds(late_after), began = self.now()?];
+        let found = Query::new("looking for secret events", sql::erase::OVERDUE, parameters).row(self)?;
+        // The roles of the relay and of the people on call have the same grants otherwise. So a role is blamed only if
+        // an event was published, and no other role seems to erase.
+        if let Some(row) = found.get("sent")? {
+            let Roles { role, may_erase, has_eraser } = self.roles()?;
+            if !may_erase && !has_eraser {
+                return Ok(Some(Unerased::NoGrant { row, role }));
+            }
+        }
+        Ok(found.get::<Option<i64>>("late")?.map(|row| Unerased::Late { row }))
+    }
+
+    fn roles(&mut self) -> Result<Roles> {
+        let table = quoted_table(self.table());
+        let row = read_fact(self, "reading the roles' privileges", sql::erase::ROLES, values![table])?;
+        Ok(Roles {
+            role: row.get("role")?,
+            may_erase: row.get("may_erase")?,
+            has_eraser: row.get("has_eraser")?,
+        })
+    }
+}
+
+/// The result of `sql::erase::ROLES`.
+struct Roles {
+    role: String,
+    may_erase: bool,
+    has_eraser: bool,
+}
+
+/// Returns the statement that lets a role erase. The role's name must be quoted.
+pub(crate) fn grant(table: &TableName, role: &str) -> Command {
+    Command::Sql(format!("grant update (payload, headers) on {} to {role}", quoted_table(table)))
+}
+
+pub(crate) fn build_index(table: &TableName) -> Remedy {
+    Remedy::step("as the table's owner, run:", init_command(table))
+}
+
+/// The server's own message is left out, because a trigger may quote the payload in it.
+fn rejection(row: i64) -> Error {
+    Error::new(Kind::Configuration, format!("the table rejects the update of row {row}"))
+        .with_remedy("PostgreSQL's log names the trigger or constraint, which must allow an empty payload")
+}

@@ -1,0 +1,105 @@
+//! Decides when a relay erases secret events. It does nothing until it gets a [`Cue`], so a table without secret events
+//! costs no statement and no login.
+//!
+//! A polling relay erases on a thread with a session of its own. So neither a long drain, nor a long `interval`, nor the
+//! broker's outage delays the erasing, and the erasing delays no event.
+
+use std::thread;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
+use log::Level;
+
+use crate::config::Settings;
+use crate::error::Result;
+use crate::outbox::Outbox;
+use crate::outbox::operate::erase::{Cue, Cues};
+use crate::outbox::sql::SecretIndex;
+use crate::relay::report::line::LogLine;
+
+/// The pause between two passes of the thread is the poll interval, within these limits. Each pass logs in.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Runs the passes, and remembers whether the last one failed.
+#[derive(Default)]
+pub(crate) struct Eraser {
+    has_failed: bool,
+}
+
+impl Eraser {
+    /// Starts the thread of a polling relay. The thread ends after its current batch once the result is dropped.
+    pub(crate) fn start(settings: &Settings, outbox: &Outbox) -> Sender<()> {
+        let (running, ended) = bounded(0);
+        let (settings, cues) = (settings.clone(), outbox.cues.clone());
+        let work = move || Self::default().run(&settings, &cues, &ended);
+        if let Err(error) = thread::Builder::new().name("outboxd-erase".into()).spawn(work) {
+            log::error!("cannot erase secret events: starting a thread failed: {error}");
+        }
+        running
+    }
+
+    fn run(&mut self, settings: &Settings, cues: &Cues, ended: &Receiver<()>) {
+        let has_ended = || ended.try_recv() == Err(TryRecvError::Disconnected);
+        loop {
+            let cue = select! {
+                recv(cues.receiver) -> cue => cue.ok(),
+                recv(ended) -> _ => None,
+            };
+            let Some(cue) = cue else { return };
+
+            // The session ends with the pass, so that it takes no connection from the relay for long.
+            let result = pass(&mut Outbox::with(settings), cue, has_ended);
+            // The next secret event may be finished by another process, while this relay sleeps.
+            if result != Ok(None) {
+                cues.give(Cue::Secrets);
+            }
+            self.record(result);
+            if ended.recv_timeout(settings.interval.clamp(PAUSE_MIN, PAUSE_MAX))
+                != Err(RecvTimeoutError::Timeout)
+            {
+                return;
+            }
+        }
+    }
+
+    /// Runs one pass on the relay's own sessions, if there is a cue. `is_cancelled` ends the wait and the pass.
+    pub(crate) fn erase_now(
+        &mut self,
+        outbox: &mut Outbox,
+        is_cancelled: impl Fn() -> bool + Clone + Send + 'static,
+    ) {
+        let Ok(cue) = outbox.cues.receiver.try_recv() else { return };
+        let is_abandoned = is_cancelled.clone();
+        if let Some(result) =
+            outbox.lend_pool_and_wait(move |outbox| pass(outbox, cue, is_abandoned), is_cancelled)
+        {
+            self.record(result);
+        }
+    }
+
+    /// Logs the result of a pass. Of several failures in a row, only the first is logged.
+    fn record(&mut self, result: Result<Option<u64>>) {
+        match &result {
+            Ok(None | Some(0)) => {}
+            Ok(Some(events)) => {
+                LogLine::new(Level::Debug, "erased secret events").with("events", *events).log()
+            }
+            Err(_) if self.has_failed => {}
+            Err(error) => {
+                LogLine::new(Level::Warn, "cannot erase secret events")
+                    .with("error", error.to_string())
+                    .log();
+            }
+        }
+        self.has_failed = result.is_err();
+    }
+}
+
+/// Returns the number of erased events, or `None` if nothing shows that the table has secret events.
+fn pass(outbox: &mut Outbox, cue: Cue, is_cancelled: impl Fn() -> bool) -> Result<Option<u64>> {
+    if cue == Cue::NoSession && outbox.secret_index() != Ok(SecretIndex::Used) {
+        return Ok(None);
+    }
+    outbox.erase(is_cancelled).map(Some)
+}
