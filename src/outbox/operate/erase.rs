@@ -107,8 +107,7 @@ impl Outbox {
 
     fn erase_rows(&mut self, rows: &[i64], rejected: &mut Vec<i64>) -> Result<u64> {
         // As for a delete, a row that a trigger or a constraint protects must not stop the others.
-        let query =
-            |ids| Query::new("updating the table", sql::erase::ERASE, values![ids]).writing().deleting();
+        let query = |ids| Query::new("updating the table", sql::erase::ERASE, values![ids]).deleting();
         let set_aside = |_: &mut Self, row, _| {
             rejected.push(row);
             if rejected.len() < REJECTED_MAX { Ok(None) } else { Err(rejection(row)) }
