@@ -27,7 +27,7 @@
 with outboxd_page as materialized (
     select
         id::bigint, event_type, ordering_key, status, created_at, last_retried_at, expired_at, fail_count, available_at,
-        published_at, last_error
+        published_at, last_error, {page_is_erased} as is_erased
     from {table} as outbox
     where ($after is null or id {beyond} $after)
         and ($ids is null or id = any($ids))
@@ -62,6 +62,10 @@ select
     array(select id from outboxd_matched order by id {direction}) as matched,
     array(select note from outboxd_matched order by id {direction}) as notes
 from outboxd_page
+
+-- part: page_is_erased
+-- A search for erased events replaces this part with `is_erased`. Other searches do not read the headers.
+false
 
 -- part: aged_from
 -- Yields the time from which an event counts as old, or null if created_at is unset. As for max_age, an event that was
@@ -174,6 +178,7 @@ with outboxd_free as materialized (
     from {table} as outbox
     where {changed_rows status::text = any($statuses)}
         and {retryable}
+        and not {is_erased}
     for no key update skip locked
 ),
 outboxd_spread as materialized (
@@ -290,6 +295,7 @@ end
 -- Yields why a retry leaves a row that meets `retryable_or_scheduled`.
 -- $keeps_deadline bool
 case
+    when is_erased then 'erased'
     when not {retryable} then 'scheduled'
     when $keeps_deadline and {is_overdue} then 'overdue'
 end

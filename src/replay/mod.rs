@@ -79,6 +79,11 @@ pub struct Replayed {
     pub sent: u64,
     /// The number of events that this run did not send, because their deadline has passed.
     pub expired: u64,
+    /// The number of events that this run did not send, because their [secret](crate::NewEvent::secret) payload has
+    /// been erased. Such an event does not hold back the later events of its ordering key.
+    pub erased: u64,
+    /// The row ids of the first ten erased events.
+    pub erased_rows: Vec<i64>,
     /// The number of events that cannot be sent, because they are invalid or the broker rejected them. If this run
     /// resumes interrupted runs, their counts are included.
     pub refused: u64,
@@ -192,7 +197,7 @@ pub(crate) fn open_outbox(settings: &Settings) -> Result<Outbox> {
 }
 
 impl Replayed {
-    /// Returns whether the replay reached its end with no event gone, expired, refused, dropped, postponed or
+    /// Returns whether the replay reached its end with no event gone, expired, erased, refused, dropped, postponed or
     /// unaccounted for.
     pub fn is_complete(&self) -> bool {
         self.gone == 0 && !self.leaves_work()
@@ -201,7 +206,8 @@ impl Replayed {
     /// Returns whether the queue may lack events that the outbox still has.
     pub(crate) fn leaves_work(&self) -> bool {
         self.stopped.is_some()
-            || self.expired + self.refused + self.dropped + self.postponed + self.unaccounted > 0
+            || self.expired + self.erased + self.refused + self.dropped + self.postponed + self.unaccounted
+                > 0
     }
 }
 

@@ -24,7 +24,8 @@ use crate::publisher::{self, CLOSE_MAX, Job, JobId, JobResult, NodeOrder, QueueC
 /// If the replay has a list of row ids, it looks them up in batches of this size.
 const ROWS_AT_ONCE: usize = 900;
 
-const REFUSALS_SHOWN: usize = 10;
+/// The result names at most this many refused events, and as many erased ones.
+const ROWS_SHOWN: usize = 10;
 
 /// A checkpoint stores at most this many ordering keys that are blocked by a refused event.
 const HELD_KEYS_MAX: usize = 1_000;
@@ -421,6 +422,12 @@ impl ReplayRun<'_> {
             match outcome {
                 ReplayOutcome::Sent => {}
                 ReplayOutcome::Expired => replayed.expired += 1,
+                ReplayOutcome::Erased => {
+                    replayed.erased += 1;
+                    if replayed.erased_rows.len() < ROWS_SHOWN {
+                        replayed.erased_rows.push(event.id);
+                    }
+                }
                 ReplayOutcome::HeldBack => replayed.held_back += 1,
                 ReplayOutcome::Refused(why) => {
                     let key = if config.on_dead == OnDead::Block { event.ordering_key } else { None };
@@ -436,7 +443,7 @@ impl ReplayRun<'_> {
                     }
                     checkpoint.held_keys.extend(key);
                     replayed.refused += 1;
-                    if replayed.refusals.len() < REFUSALS_SHOWN {
+                    if replayed.refusals.len() < ROWS_SHOWN {
                         replayed.refusals.push((event.id, why));
                     }
                 }

@@ -11,13 +11,15 @@ use crate::config::Settings;
 use crate::event::Event;
 use crate::event::Row;
 use crate::message::properties::ORIGIN;
-use crate::message::{Address, FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
+use crate::message::secret::has_mark;
+use crate::message::{Address, ERASED, FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
 
 /// The outcome of replaying one event.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum ReplayOutcome {
     Sent,
     Expired,
+    Erased,
     Refused(String),
     HeldBack,
 }
@@ -49,7 +51,9 @@ impl ReplayWindow {
             if outcome.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
                 let is_held = key.is_some_and(|key| held_keys.contains(key) || refused.contains(key));
                 let is_blocked = is_held && config.on_dead == OnDead::Block;
-                let built = if is_blocked {
+                let built = if has_mark(&event.headers, ERASED) {
+                    Err(ReplayOutcome::Erased)
+                } else if is_blocked {
                     Err(ReplayOutcome::HeldBack)
                 } else {
                     message(event, replay, config, age)

@@ -20,8 +20,7 @@ use crate::error::Result;
 use crate::error::remedy::Remedy;
 use crate::outbox::operate::PURGE_GRANT;
 use crate::outbox::{
-    ChangeReport, ChangeScope, Changes, Filter, Listed, Outbox, Reference, Retry, ShouldContinue, Skip,
-    Status,
+    ChangeReport, ChangeScope, Filter, Listed, Outbox, Reference, Retry, ShouldContinue, Skip, Status,
 };
 use crate::shell;
 
@@ -88,6 +87,8 @@ pub(super) struct Performed<'a> {
     pub(super) result: ChangeReport,
     /// The events that the user named by id, and that the command should have changed but has not.
     left: Vec<Listed>,
+    /// The rows among `left` that no retry can send, because their payload has been erased.
+    erased: BTreeSet<i64>,
     /// The named events for which nothing was left to do.
     done: Vec<Listed>,
     /// True if more events match than `--limit` has allowed.
@@ -128,7 +129,7 @@ pub(super) fn perform<'a>(
     let mut progress = None;
     if !dry_run && progress::is_wanted() {
         progress = start_progress(done, |should_continue| {
-            Ok(change(outbox, filter.clone(), scope, true, should_continue)?.changes)
+            Ok(change(outbox, filter.clone(), scope, true, should_continue)?.tried())
         });
     }
     let mut changed = 0;
@@ -154,6 +155,11 @@ pub(super) fn perform<'a>(
         is_cut_short = result.is_cut_short(outbox)?;
     }
 
+    let erased = match verb {
+        Verb::Retry => outbox.erased_among(named.undone.iter().map(|event| event.id))?,
+        Verb::Skip | Verb::Purge => BTreeSet::new(),
+    };
+
     let changes = &result.changes;
     let has_no_match = changes.matched + result.scheduled == 0;
     let has_flags = !filter.is_empty() || scope.cause.is_some();
@@ -166,6 +172,7 @@ pub(super) fn perform<'a>(
         scope,
         result,
         left: named.undone,
+        erased,
         done: named.done,
         is_cut_short,
         names,
@@ -177,7 +184,7 @@ pub(super) fn perform<'a>(
 /// Starts the progress line. Its total comes from `count`, a dry run that is stopped after [`COUNT_MAX`].
 fn start_progress(
     done: &'static str,
-    count: impl FnOnce(ShouldContinue<'_>) -> Result<Changes>,
+    count: impl FnOnce(ShouldContinue<'_>) -> Result<u64>,
 ) -> Option<Progress> {
     let began = Instant::now();
     let mut in_time = true;
@@ -186,7 +193,7 @@ fn start_progress(
         in_time
     });
     let progress = Progress::start(done)?;
-    match counted.map(|changes| changes.matched.saturating_sub(changes.overdue)) {
+    match counted {
         Ok(count) if in_time => progress.count().set_total(WorkTotal::Exactly(count)),
         Ok(count) => progress.count().set_total(WorkTotal::MoreThan(count)),
         // The error of the dry run is ignored, because the real run will hit the same problem and report it.
@@ -198,8 +205,7 @@ fn start_progress(
 impl Performed<'_> {
     /// Returns the number of events that were changed, or that a dry run would change.
     pub(super) fn count(&self) -> u64 {
-        let Changes { matched, overdue, changed, .. } = self.result.changes;
-        if self.matches.get_flag("dry-run") { matched.saturating_sub(overdue) } else { changed }
+        if self.matches.get_flag("dry-run") { self.result.tried() } else { self.result.changes.changed }
     }
 
     /// Prints the result and returns the exit code. The command adds its own `sentences` to the text output, or its own
@@ -213,6 +219,9 @@ impl Performed<'_> {
     ) -> Exit {
         let why_left = |line: Line, event: &Listed| {
             let line = line.text(format_args!("it is {}", event.status));
+            if self.erased.contains(&event.id) {
+                return line.text(format_args!(": {}", report::ERASED));
+            }
             match Status::parse(&event.status).and_then(&why_left) {
                 Some(why) => line.text(format_args!(": {why}")),
                 None => line.advice(&self.see(event)),
@@ -257,7 +266,7 @@ impl Performed<'_> {
             "matched": changes.matched,
             "changed": changes.changed,
             "past_deadline": changes.overdue,
-            "kept": changes.kept,
+            "kept": self.result.kept_by_table(),
             "being_sent": (!dry_run).then(|| changes.being_sent()),
             "stopped_at": changes.stopped_at,
             "examples": changes.examples.iter().map(report::event).collect::<Value>(),
@@ -281,7 +290,8 @@ impl Performed<'_> {
             damaged value, or a duplicate id";
         let blocking = "a later event of the same key could not be skipped, and must not arrive alone";
         let being_sent = changes.being_sent().saturating_sub(self.result.blocking);
-        for (count, why) in [(being_sent, locked), (changes.kept, kept), (self.result.blocking, blocking)] {
+        let kept_by_table = self.result.kept_by_table();
+        for (count, why) in [(being_sent, locked), (kept_by_table, kept), (self.result.blocking, blocking)] {
             if count > 0 && !dry_run {
                 lines.push(report::left(events(count)).text(why));
             }

@@ -124,8 +124,8 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
         print::lines(summary(&replay, &replayed, not_found, undecided));
     }
 
-    let Replayed { sent, expired, refused, .. } = replayed;
-    if sent + expired + refused == 0 && stop_reason.is_none() {
+    let Replayed { sent, expired, erased, refused, .. } = replayed;
+    if sent + expired + erased + refused == 0 && stop_reason.is_none() {
         for hint in no_match::hints_for_replay(&replay.filter) {
             print::note(hint);
         }
@@ -238,7 +238,8 @@ fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
 
 fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
     let counts = fields!(
-        replayed: sent, expired, refused, held_back, dropped, maybe_dropped, postponed, skipped, unaccounted
+        replayed: sent, expired, erased, erased_rows, refused, held_back, dropped, maybe_dropped, postponed,
+        skipped, unaccounted
     );
     let refusals: Vec<_> =
         replayed.refusals.iter().map(|(id, why)| json!({ "id": id, "reason": why })).collect();
@@ -286,6 +287,11 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64, undecided: u64)
     }
     for (row, why) in &replayed.refusals {
         lines.push(Line::new(format_args!("  row {row}: {why}")).severity(Severity::Warning));
+    }
+    if replayed.erased > 0 {
+        lines.push(report::left(events(replayed.erased)).text(report::ERASED));
+        let rows = Vec::from_iter(replayed.erased_rows.iter().map(|row| format!("row:{row}")));
+        lines.push(Line::new(format_args!("the erased events include {}", rows.join(" "))));
     }
     lines
 }

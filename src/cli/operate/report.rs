@@ -17,6 +17,10 @@ macro_rules! fields {
 }
 pub(super) use fields;
 
+/// The reason why `retry` and `replay` leave an erased event.
+pub(super) const ERASED: &str =
+    "the secret payload has been erased, so the application must write a new event";
+
 /// Returns a usage error with the text `why` if `is_wrong` is true.
 pub(super) fn refuse_if(is_wrong: bool, why: &str) -> Result<()> {
     if is_wrong { Err(Error::new(Kind::Invalid, why)) } else { Ok(()) }

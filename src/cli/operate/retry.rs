@@ -85,7 +85,7 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
             outbox::retry(outbox, &retry, scope, should_continue)
         },
     )?;
-    let ChangeReport { changes, scheduled, due_too_late, .. } = &retried.result;
+    let ChangeReport { changes, erased, scheduled, due_too_late, .. } = &retried.result;
     let _warning = print::Last::new(|| {
         if *due_too_late > 0 {
             warn_of_deadlines(*due_too_late, matches.get_flag("dry-run"));
@@ -96,6 +96,9 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
     if *scheduled > 0 {
         let left = report::left(report::events(*scheduled));
         sentences.push(left.text(format_args!("already scheduled by an earlier retry; {DUE_NOW}")));
+    }
+    if *erased > 0 {
+        sentences.push(report::left(report::events(*erased)).text(report::ERASED));
     }
     if changes.overdue > 0 {
         let left = report::left(report::events(changes.overdue));
@@ -125,7 +128,7 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
         Status::Expired => Some("add --status expired, with --expires-in TIME or --no-deadline"),
         _ => None,
     };
-    let fields = json!({ "last_due_in_seconds": last_due, "scheduled": scheduled });
+    let fields = json!({ "last_due_in_seconds": last_due, "scheduled": scheduled, "erased": erased });
     let exit = retried.report(why_left, sentences, fields);
 
     let Some(retention) = outbox.config.retention else { return Ok(exit) };

@@ -89,9 +89,10 @@ impl Outbox {
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     ///
     /// Fails with [`Kind::Unchanged`](crate::error::Kind::Unchanged), after it has retried the others, if it has left a
-    /// selected event. Such an event is locked, kept by the table or past its deadline, or was named and is missing or
-    /// does not match. The same error reports events that the rate makes due only after their deadline. A dry run never
-    /// fails in this way, and a stop at the limit or by the callback shows only in [`Changes::stopped_at`].
+    /// selected event. Such an event is locked, kept by the table, erased or past its deadline, or was named and is
+    /// missing or does not match. The same error reports events that the rate makes due only after their deadline. A
+    /// dry run never fails in this way, and a stop at the limit or by the callback shows only in
+    /// [`Changes::stopped_at`].
     pub fn retry(
         &mut self,
         retry: &Retry,

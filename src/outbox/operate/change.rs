@@ -112,7 +112,8 @@ pub struct Changes {
     /// The number of events that were not retried, because their deadline has passed and no new deadline was given.
     pub overdue: u64,
     /// The number of events that were left unchanged because of a foreign key, a trigger, a rule, a damaged value, or
-    /// another row with the same id.
+    /// another row with the same id. A retry also counts the events whose [secret](crate::NewEvent::secret) payload has
+    /// been erased, and so does its dry run.
     pub kept: u64,
     /// The first ten events that the command tried to change, in their state before the change. A dry run lists the
     /// events that it would try.
@@ -165,6 +166,8 @@ pub(crate) struct ChangeReport {
     pub(crate) rejected: u64,
     /// The error for the first of those rows.
     pub(crate) why_kept: Option<Error>,
+    /// The number of kept events that a retry has left, because their secret payload has been erased.
+    pub(crate) erased: u64,
     /// The number of events that a retry has left, because an earlier retry has scheduled them.
     pub(crate) scheduled: u64,
     /// The number of events that a retry's rate makes due only after their deadline.
@@ -180,6 +183,16 @@ pub(crate) struct ChangeReport {
 }
 
 impl ChangeReport {
+    /// Returns the number of events on which the table has rejected or ignored the change.
+    pub(crate) fn kept_by_table(&self) -> u64 {
+        self.changes.kept - self.erased
+    }
+
+    /// Returns the number of matching events that the command tries to change.
+    pub(crate) fn tried(&self) -> u64 {
+        self.changes.matched.saturating_sub(self.changes.overdue + self.erased)
+    }
+
     pub(super) fn add_unchanged(&mut self, rows: &[i64]) {
         self.unchanged_rows.extend(rows);
         self.unchanged_rows.sort_unstable();

@@ -1,5 +1,7 @@
 //! Makes events due again, the lowest ids first.
 
+mod erased;
+
 use super::change::{ChangeReport, ChangeScope, Deadline, RETRY_STATUSES, Retry};
 use super::edit::{Action, Edit, ShouldContinue};
 use super::filter::{Filter, Status};
@@ -47,6 +49,12 @@ pub(crate) fn retry(
         edit.report.changes.matched += overdue.len() as u64;
         edit.report.changes.overdue += overdue.len() as u64;
         edit.report.add_unchanged(&overdue);
+
+        let erased = ids_with(Some(Note::Erased), matches);
+        edit.report.changes.matched += erased.len() as u64;
+        edit.report.changes.kept += erased.len() as u64;
+        edit.report.erased += erased.len() as u64;
+        edit.report.add_unchanged(&erased);
 
         let scheduled = ids_with(Some(Note::Scheduled), matches);
         edit.report.scheduled += scheduled.len() as u64;
@@ -107,6 +115,7 @@ fn selection(retry: &Retry, scope: ChangeScope) -> Option<Selection> {
         cause: scope.cause,
         // A repeated retry must report the events that an earlier rate still delays.
         finds_retried: true,
+        finds_erased: true,
         last: Some(scope.last),
         limit: retry.limit,
         applies: Some("{retryable_or_scheduled}"),

@@ -25,6 +25,8 @@ pub(super) struct Selection {
     pub(super) cause: Option<Reason>,
     /// If this is true, an event that was just retried still matches by its earlier error.
     pub(super) finds_retried: bool,
+    /// If this is true, `applies` and `note` may read the column `is_erased`.
+    pub(super) finds_erased: bool,
     pub(super) after: Option<i64>,
     /// The search ends at the row with this id, even if the table keeps growing.
     pub(super) last: Option<i64>,
@@ -55,6 +57,8 @@ pub(super) enum Note {
     Overdue,
     /// A retry leaves the row, because an earlier retry has scheduled it.
     Scheduled,
+    /// A retry leaves the row, because its secret payload has been erased.
+    Erased,
     /// A skip leaves the row to its second pass, because the later events of its ordering key wait for it.
     Ordered,
 }
@@ -64,6 +68,7 @@ impl Match {
         let note = match note {
             Some("overdue") => Some(Note::Overdue),
             Some("scheduled") => Some(Note::Scheduled),
+            Some("erased") => Some(Note::Erased),
             Some("ordered") => Some(Note::Ordered),
             _ => None,
         };
@@ -73,7 +78,7 @@ impl Match {
     /// Returns true if the command only reports this row. Such a row does not count towards the limit, or the same rows
     /// would use up the limit of every run.
     pub(super) fn is_left(&self) -> bool {
-        matches!(self.note, Some(Note::Overdue | Note::Scheduled))
+        matches!(self.note, Some(Note::Overdue | Note::Scheduled | Note::Erased))
     }
 }
 
@@ -153,7 +158,7 @@ impl FilterCursor {
         let Selection { what, filter, newest, applies, ends, note, own, .. } = &self.selection;
         let (beyond, up_to, direction, last) =
             if *newest { ("<", ">=", "desc", "min") } else { (">", "<=", "asc", "max") };
-        let words = [
+        let mut words = vec![
             ("beyond", beyond),
             ("up_to", up_to),
             ("direction", direction),
@@ -162,6 +167,7 @@ impl FilterCursor {
             ("note", note.unwrap_or("null")),
             ("ends", ends.unwrap_or("false")),
         ];
+        words.extend(self.selection.finds_erased.then_some(("page_is_erased", "{is_erased}")));
         // A page of one row always uses the primary key. Reading by the index of keys compares ordering keys, which
         // fails on a damaged key, and such a page must not fail.
         let index = if self.page_rows > 1 { filter.index() } else { PageIndex::Primary };

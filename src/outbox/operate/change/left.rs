@@ -64,7 +64,8 @@ impl ChangeReport {
 
         let counts = [
             (self.changes.being_sent().saturating_sub(self.blocking), "locked or changed by another session"),
-            (self.changes.kept, "kept by the table"),
+            (self.kept_by_table(), "kept by the table"),
+            (self.erased, "erased"),
             (self.blocking, "before an event of their key that could not be skipped"),
             (self.changes.overdue, "past their deadline"),
             (self.scheduled, "scheduled by an earlier retry"),
@@ -75,6 +76,9 @@ impl ChangeReport {
         let undone = named.undone.iter().map(|event| format!("row {} is {}", event.id, event.status));
         let missing = named.missing.iter().map(|event| format!("there is no event {event}"));
         reasons.extend(undone.chain(missing).take(super::EXAMPLES));
+        if named.undone.is_empty() && !self.unchanged_rows.is_empty() {
+            reasons.push(format!("the rows that were left include {:?}", self.unchanged_rows));
+        }
 
         let what =
             format!("{verb} only {} of the selected events: {}", self.changes.changed, reasons.join("; "));
