@@ -44,7 +44,11 @@ select
         when octet_length(headers::text) <= $headers_max then convert_to(headers::text, 'UTF8')
     end as headers,
     case when 'payload' <> all($unreadable) then octet_length({payload_text})::bigint end as payload_length,
-    case when 'payload' <> all($unreadable) and $with_payload then payload end as payload,
+    -- A secret payload does not leave the server. Headers that cannot be read may have the mark.
+    case
+        when not $with_payload or $unreadable && array['payload', 'headers'] then null
+        when not {is_secret} then payload
+    end as payload,
     judged.state,
     {time waits.until} as due_at,
     -{age waits.until} as due_in,

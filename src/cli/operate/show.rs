@@ -58,7 +58,7 @@ pub(super) fn command() -> Command {
                     "the event's row id or event id; write row:ID or event:ID if a number could be either",
                 ),
             )
-            .arg(switch("payload", "also print the event's payload"))
+            .arg(switch("payload", "also print the event's payload, unless it is secret"))
             .arg(filter::json());
     filter::with_settings(command, &names)
         // `--listen` has an optional value. Without `=`, `show --listen 42` would read the event's id as that value.
@@ -98,11 +98,12 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatch
         None => None,
     };
     let envelope = match &message {
-        Some(Ok(message)) if route.has_envelope() => Some(envelope_json(message, payload)),
+        Some(Ok(message)) if route.has_envelope() => Some(envelope_json(message, payload, shown.is_secret())),
         _ => None,
     };
 
-    let mut why = shown.standing.explanation(Some(outbox.table()));
+    let erased = outbox.erased_among(shown.standing.dead_row())?;
+    let mut why = shown.standing.explanation_beside(Some(outbox.table()), &erased);
     if let Some(id) = retryable_backoff(&shown) {
         let retry = shell::outboxd("retry", outbox.table()).flag("--id", shell::row(id));
         why = why.then_step("to retry now, run", retry);
@@ -144,11 +145,13 @@ struct Details {
     warning: Option<Finding>,
 }
 
-fn envelope_json(message: &Message, with_body: bool) -> Value {
-    let Printable { text: body, base64 } = text_or_base64(with_body.then_some(&message.body));
+fn envelope_json(message: &Message, with_body: bool, is_secret: bool) -> Value {
+    // The message of a secret event was built without its payload, so its body is not the one that is sent.
+    let known = (!is_secret).then_some(message.body.as_slice());
+    let Printable { text: body, base64 } = text_or_base64(if with_body { known } else { None });
     json!({
         "headers": message.headers,
-        "body_bytes": message.body.len(),
+        "body_bytes": known.map(<[u8]>::len),
         "body": body,
         "body_base64": base64,
     })
@@ -175,6 +178,8 @@ fn document(details: Details, payload: bool) -> Value {
     let extra = json!({
         "headers": headers,
         "payload_bytes": shown.payload_length,
+        "secret": shown.is_secret(),
+        "erased": shown.is_erased(),
         "route": route,
         "message": envelope,
         "due": { "state": shown.standing.name(), "why": why.to_string() },
@@ -215,7 +220,7 @@ fn print(details: Details, with_payload: bool) {
     let extra = json!({
         "created_at": format!("{}{age}", listed.created_at.as_deref().unwrap_or("-")),
         "headers": headers,
-        "payload": shown.payload_length.map_or("null".into(), |length| format!("{length} bytes")),
+        "payload": about_payload(&shown),
         "route": route,
         "message": envelope,
     });
@@ -260,6 +265,15 @@ fn print(details: Details, with_payload: bool) {
         print::line(format_args!("\n{payload}"));
     } else if let Some(base64) = base64 {
         print::line(format_args!("\npayload_base64   {base64}"));
+    }
+}
+
+fn about_payload(shown: &Shown) -> String {
+    match shown.payload_length {
+        Some(length) if shown.is_secret() => format!("{length} bytes, secret and never shown"),
+        _ if shown.is_erased() => "erased, because it was secret".into(),
+        Some(length) => format!("{length} bytes"),
+        None => "null".into(),
     }
 }
 

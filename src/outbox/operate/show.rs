@@ -11,7 +11,8 @@ use crate::error::Result;
 use crate::event::Attempt;
 use crate::event::Row;
 use crate::event::{Event, Headers, Payload};
-use crate::message::Message;
+use crate::message::secret::has_mark;
+use crate::message::{ERASED, Message, SECRET};
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::StoredBytes;
 use crate::outbox::sql::{self, quoted_table, values};
@@ -23,7 +24,7 @@ use crate::route::RouteTable;
 pub struct Show {
     /// The event to show.
     pub event: Reference,
-    /// If this is true, the event's payload is fetched too.
+    /// If this is true, the event's payload is fetched too, unless it is [secret](crate::NewEvent::secret).
     pub payload: bool,
 }
 
@@ -48,7 +49,8 @@ pub struct Shown {
     /// The size of the payload in bytes, or `None` if the payload is null or cannot be read (see
     /// [`Outbox::unreadable`]).
     pub payload_length: Option<u64>,
-    /// The payload, if [`Show::payload`] requested it.
+    /// The payload, if [`Show::payload`] requested it. It is `None` if the event is
+    /// [secret](crate::NewEvent::secret), or if its headers cannot be read.
     pub payload: Option<Vec<u8>>,
     /// The reason why the event is or is not due now.
     pub standing: Standing,
@@ -78,8 +80,16 @@ impl Shown {
         Ok(Way { exchange, routing_key, mandatory })
     }
 
+    pub(crate) fn is_secret(&self) -> bool {
+        has_mark(&self.headers, SECRET)
+    }
+
+    pub(crate) fn is_erased(&self) -> bool {
+        has_mark(&self.headers, ERASED)
+    }
+
     /// Builds the message that the relay would publish for this event. If the route has a `body`, the payload must have
-    /// been fetched.
+    /// been requested. The body of a secret event's message holds a stand-in for the payload.
     pub(crate) fn message(&self, routing: &RouteTable) -> std::result::Result<Message, String> {
         let listed = &self.listed;
         let created_at =
@@ -96,6 +106,7 @@ impl Shown {
         let payload = match length {
             None => Payload::Missing,
             Some(length) if length > routing.payload_max => Payload::TooLarge(length),
+            Some(_) if self.is_secret() => Payload::Stored(b"null".into()),
             Some(_) => Payload::Stored(self.payload.clone().unwrap_or_default()),
         };
         let row = Row { created_at_us: created_at.map(|time| time.timestamp_micros()), ..event.into() };

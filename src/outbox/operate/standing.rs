@@ -1,5 +1,6 @@
 //! Explains in words why an event is or is not due. The SQL part `state` makes the decision. This file does no I/O.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -114,8 +115,22 @@ impl Standing {
         }
     }
 
+    /// Returns the row of the DEAD event that this standing is about: the event itself, or the one that holds it back.
+    pub(crate) fn dead_row(&self) -> Option<i64> {
+        match self {
+            Self::Dead { id, .. } => Some(*id),
+            Self::HeldBack { because, .. } => because.dead_row(),
+            _ => None,
+        }
+    }
+
     /// Explains the standing, with the commands that change it. They act on `table`, or else on this process's table.
     pub(crate) fn explanation(&self, table: Option<&TableName>) -> Remedy {
+        self.explanation_beside(table, &BTreeSet::new())
+    }
+
+    /// Works like [`Self::explanation`], but suggests no retry of the `erased` rows.
+    pub(crate) fn explanation_beside(&self, table: Option<&TableName>, erased: &BTreeSet<i64>) -> Remedy {
         let on_row = |command, id: &i64| shell::command(command, table).flag("--id", shell::row(*id));
         match self {
             Self::Due => "due now: a running relay will send it at its next poll; beside many events that \
@@ -130,7 +145,7 @@ impl Standing {
                 format!("not due: its available_at is in the future, due {moment}").into()
             }
             Self::HeldBack { id, status, because } => {
-                let held_back = because.explanation(table).after(&format!(
+                let held_back = because.explanation_beside(table, erased).after(&format!(
                     "held back by an earlier event with the same ordering key (row {id}, {status}); that \
                      event is "
                 ));
@@ -145,6 +160,11 @@ impl Standing {
             Self::Dead { id, blocks_key } => {
                 let blocks =
                     if *blocks_key { " and blocks all later events with its ordering key" } else { "" };
+                if erased.contains(id) {
+                    let lead =
+                        format!("dead{blocks}: its secret payload has been erased, so give it up with:");
+                    return Remedy::step(lead, on_row("skip", id));
+                }
                 Remedy::step(format!("dead{blocks}: fix the cause, then run:"), on_row("retry", id))
                     .then_step("or to give it up, run:", on_row("skip", id))
             }
