@@ -85,22 +85,34 @@ from outboxd_waiting
 where isfinite(since)
 order by kind, since, id
 
+-- part: is_dead_and_erased
+-- True if the event is DEAD, and its secret payload has been erased. That happens only after the deadline, so the headers
+-- of other events are not read.
+case when status = 'DEAD' and {is_overdue} then {is_erased} else false end
+
 -- name: dead
 -- Counts the DEAD events among the oldest and the newest rows that are FAILED or DEAD. `more` is true if there are rows
 -- between those, so that the count is a lower bound.
 -- Index: the partial index on the ids of FAILED and DEAD rows. Locks: none.
 -- $rows_max int8: how many rows to read at each end
 with outboxd_oldest as materialized (
-    select id, status from {table} where status in ('FAILED', 'DEAD') order by id limit $rows_max
+    select id, status, {is_dead_and_erased} as is_erased
+    from {table}
+    where status in ('FAILED', 'DEAD')
+    order by id
+    limit $rows_max
 ),
 outboxd_newest as materialized (
-    select id, status
+    select id, status, {is_dead_and_erased} as is_erased
     from {table}
     where status in ('FAILED', 'DEAD') and id > (select max(id) from outboxd_oldest having count(*) >= $rows_max)
     order by id desc
     limit $rows_max
 )
-select count(*) filter (where status = 'DEAD') as dead, (select count(*) from outboxd_newest) >= $rows_max as more
+select
+    count(*) filter (where status = 'DEAD') as dead,
+    count(*) filter (where is_erased) as erased,
+    (select count(*) from outboxd_newest) >= $rows_max as more
 from (table outboxd_oldest union all table outboxd_newest) as both_ends
 
 -- name: expired

@@ -337,13 +337,15 @@ select
     convert_to(event_type, {wire}) as event_type,
     convert_to(last_error, {wire}) as last_error,
     count(*) as events,
-    count(*) filter (where is_past_deadline) as past_deadline
+    count(*) filter (where is_past_deadline and not is_erased) as past_deadline,
+    count(*) filter (where is_erased) as erased
 from (
     select
         case when status = 'DEAD' then 'DEAD' else 'FAILED' end as status,
         left(event_type::text, 256) collate "C" as event_type,
         left(last_error::text, 1000) collate "C" as last_error,
         {is_overdue} as is_past_deadline,
+        {is_dead_and_erased} as is_erased,
         id
     from {table}
     where status in ('FAILED', 'DEAD') and (status = 'DEAD' or not {just_retried})

@@ -1,5 +1,6 @@
 //! The figures that the metrics and the status page show about the table, and how they are read from it.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::diagnosis::{alerts, sources};
@@ -25,6 +26,8 @@ pub(crate) struct Figures {
     pub(super) unfinished: Unfinished,
     pub(super) sample: Option<BacklogSample>,
     pub(super) blocked: Option<BlockedKeys>,
+    /// The rows among the heads of `blocked` whose secret payload has been erased.
+    pub(super) erased_heads: BTreeSet<i64>,
     pub(super) sources: Vec<Survey>,
     /// The snapshots that are held now, without a minimum age. The gauges give the age of the oldest.
     pub(super) snapshots: Option<Vec<OldSnapshot>>,
@@ -58,6 +61,9 @@ impl Figures {
             let sample = sample.unwrap_or_else(|| sample_backlog(outbox));
             (sample, outbox.blocked_keys())
         };
+        let dead_heads = blocked.iter().flat_map(|keys| &keys.heads).filter(|head| head.status == "DEAD");
+        // If this query fails, the page suggests a retry, which then says that the event is erased.
+        let erased_heads = outbox.erased_among(dead_heads.map(|head| head.id)).unwrap_or_default();
         let counting = Counting::PendingAndLate(alerts::usually_late_after(&outbox.config));
         let sources = sources::survey(outbox, counting);
         // A role may be denied the system views. That leaves out two gauges, and is no problem of the table.
@@ -71,6 +77,7 @@ impl Figures {
             unfinished,
             sample: sample.ok(),
             blocked: blocked.ok(),
+            erased_heads,
             sources: sources.unwrap_or_default(),
             snapshots,
             alerts: Vec::new(),

@@ -178,6 +178,7 @@ mod tests {
     fn the_alerts_of_stale_figures_are_not_shown() {
         let shown = |age_s| {
             let figures = crate::monitoring::Figures {
+                erased_heads: Default::default(),
                 at: SystemTime::now(),
                 looked: Instant::now().checked_sub(Duration::from_secs(age_s)).unwrap(),
                 unfinished: crate::outbox::Unfinished { waiting: 0, failed: 0, dead: 1 },

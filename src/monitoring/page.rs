@@ -257,8 +257,8 @@ impl Page<'_> {
                 }
                 p.faint { (group.reason()) }
                 div.commands {
-                    (command_box(&group.retry_command(&self.deployment.table)))
-                    @if let Some(note) = group.deadline_note() { span.faint { (note) } }
+                    (command_box(&group.command(&self.deployment.table)))
+                    @for note in group.notes() { span.faint { (note) } }
                 }
             } } }
             @if *others > 0 { p.more { "And " (bounded(*others, *more)) " in smaller groups." } }
@@ -282,6 +282,8 @@ impl Page<'_> {
 
     fn blocked_key(&self, head: &BlockedKey, with_reason: bool) -> Markup {
         let class = if head.status == "DEAD" { "bad" } else { "warn" };
+        let is_erased =
+            self.numbers.figures.as_ref().is_some_and(|figures| figures.erased_heads.contains(&head.id));
         // The commands name the event by row id. With `--key --head`, a command copied from an outdated page could hit
         // the key's next event instead.
         let action = |verb, effect: &str| {
@@ -306,7 +308,7 @@ impl Page<'_> {
                 @if let Some(at) = &head.due_at { "; due at " (at) }
                 @if with_reason { ": " (head.last_error.as_deref().unwrap_or("scheduled")) }
             }
-            @if head.status != "WAITING" { (action("retry", "retries the event")) }
+            @if head.status != "WAITING" && !is_erased { (action("retry", "retries the event")) }
             (action("skip", "skips the event, so that it is never sent"))
         } }
     }

@@ -114,7 +114,8 @@ fn refusals_json(Refusals { groups, others, more, .. }: &Refusals, table: &Table
             "last_error": group.last_error,
             "count": group.count,
             "past_deadline": group.past_deadline,
-            "retry": group.retry_command(table).to_string(),
+            "erased": group.erased,
+            "retry": group.can_be_retried().then(|| group.command(table).to_string()),
         })
     };
     let groups: Vec<_> = groups.iter().map(group_json).collect();

@@ -212,9 +212,9 @@ fn group_lines(group: &RefusalGroup, more: bool, table: &TableName) -> Vec<Line>
     let line = count.toned(Tone::of_status(status), status).text(format_args!(" {}:", group.event_type()));
     let mut lines = vec![
         line.preferred_break().text(group.reason()),
-        Line::new("    ").advice(&Remedy::step("", group.retry_command(table))),
+        Line::new("    ").advice(&Remedy::step("", group.command(table))),
     ];
-    lines.extend(group.deadline_note().map(|note| Line::new(format_args!("    {note}"))));
+    lines.extend(group.notes().iter().map(|note| Line::new(format_args!("    {note}"))));
     lines
 }
 

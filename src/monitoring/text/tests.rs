@@ -13,6 +13,7 @@ fn at(seconds: u64) -> SystemTime {
 
 fn figures() -> Figures {
     Figures {
+        erased_heads: Default::default(),
         at: at(1_700_000_100),
         looked: Instant::now(),
         unfinished: Unfinished { waiting: 5, failed: 2, dead: 1 },

@@ -21,6 +21,8 @@ pub(crate) struct AlertFacts {
     pub(crate) dead: u64,
     /// This is true if `dead` is only a lower bound.
     pub(crate) more_dead: bool,
+    /// The number of DEAD events whose secret payload has been erased. It may be a lower bound.
+    pub(crate) erased: u64,
     /// The event that could be sent, and has been due for the longest time.
     pub(crate) due: Option<Wait>,
     /// The event that has been due for the longest time behind a DEAD or scheduled event of its key.
@@ -61,6 +63,7 @@ impl AlertFacts {
         let query = Query::new("counting dead events", sql::alerts::DEAD, values![rows_max = SAMPLE_ROWS]);
         let row = query.row(outbox)?;
         facts.dead = row.count("dead")?;
+        facts.erased = row.count("erased")?;
         facts.more_dead = row.get("more")?;
         facts.future = outbox.dated_in_future(SAMPLE_ROWS)?;
         facts.read_waits(outbox)?;

@@ -50,6 +50,8 @@ pub(crate) struct RefusalGroup {
     pub(crate) count: u64,
     /// The number of events whose deadline has passed. `retry` skips these events unless it changes their deadline.
     pub(crate) past_deadline: u64,
+    /// The number of events whose secret payload has been erased. `past_deadline` does not count these events.
+    pub(crate) erased: u64,
     /// The last error of the group's oldest event.
     pub(crate) last_error: Option<String>,
     /// This is true if some event of the group has a different last error than `last_error`.
@@ -73,6 +75,7 @@ struct Counted {
     last_error: Option<String>,
     events: u64,
     past_deadline: u64,
+    erased: u64,
 }
 
 pub(crate) fn refusals(outbox: &mut Outbox) -> Result<Refusals> {
@@ -126,6 +129,7 @@ impl Counted {
             last_error: text("last_error")?,
             events: row.count("events")?,
             past_deadline: row.count("past_deadline")?,
+            erased: row.count("erased")?,
         })
     }
 
@@ -152,6 +156,7 @@ impl RefusalGroup {
             filter,
             count: members.iter().map(|row| row.events).sum(),
             past_deadline: members.iter().map(|row| row.past_deadline).sum(),
+            erased: members.iter().map(|row| row.erased).sum(),
             errors_differ: members.iter().any(|row| row.last_error != last_error),
             last_error,
         }
@@ -173,19 +178,26 @@ impl RefusalGroup {
         if self.errors_differ { format!("for example {example}") } else { example.into() }
     }
 
-    /// Returns a hint for the operator if `retry` would skip some of the group's events because their deadline has
-    /// passed.
-    pub(crate) fn deadline_note(&self) -> Option<String> {
-        let count = self.past_deadline;
-        (count > 0).then(|| {
-            format!("{count} past the deadline: to retry those too, add --expires-in TIME or --no-deadline")
-        })
+    /// Returns a hint for each kind of the group's events that `retry` would leave.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let notes = [
+            (
+                self.past_deadline,
+                "past the deadline: to retry those too, add --expires-in TIME or --no-deadline",
+            ),
+            (self.erased, "erased: the secret payload is gone, so those can only be skipped"),
+        ];
+        notes.iter().filter(|(count, _)| *count > 0).map(|(count, note)| format!("{count} {note}")).collect()
     }
 
-    /// Returns the command that retries the group's events.
-    pub(crate) fn retry_command(&self, table: &TableName) -> ShellCommand {
-        let mut command =
-            shell::outboxd("retry", table).flag("--status", self.status().name().to_lowercase());
+    pub(crate) fn can_be_retried(&self) -> bool {
+        self.erased < self.count
+    }
+
+    /// Returns the command that retries the group's events, or that skips them if all are erased.
+    pub(crate) fn command(&self, table: &TableName) -> ShellCommand {
+        let verb = if self.can_be_retried() { "retry" } else { "skip" };
+        let mut command = shell::outboxd(verb, table).flag("--status", self.status().name().to_lowercase());
         if !self.filter.event_type.is_empty() {
             command = command.flag("--type", &self.filter.event_type);
         }
@@ -258,7 +270,7 @@ mod tests {
 
     fn exact_reason(last_error: &str, events: u64) -> Option<Reason> {
         let (event_type, last_error) = (Some("t".into()), Some(last_error.into()));
-        let row = Counted { is_dead: true, event_type, last_error, events, past_deadline: 0 };
+        let row = Counted { is_dead: true, event_type, last_error, events, past_deadline: 0, erased: 0 };
         grouped(&[row]).groups.remove(0).exact_reason
     }
 

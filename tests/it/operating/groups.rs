@@ -151,7 +151,7 @@ fn status_json_gives_each_group_of_failures_with_its_counts_and_retry_command() 
         "event_type": "some.type",
         "last_error": "312 NO_ROUTE",
         "count": 2,
-        "past_deadline": 1,
+        "past_deadline": 1, "erased": 0,
         "retry": "outboxd retry --status dead --type some.type --cause unroutable",
     });
     assert_eq!(
