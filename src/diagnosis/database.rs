@@ -2,6 +2,7 @@
 //! and whether commits survive a crash.
 
 use crate::config::Database;
+use crate::config::url::database::tls::Protection;
 use crate::error::{Error, Kind, Server, item};
 use crate::outbox::connect::failure::GRANT_PRIVILEGE;
 use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
@@ -26,14 +27,15 @@ pub(super) fn check(
     inspector: &mut Inspector,
     findings: &mut Vec<Finding>,
 ) -> Option<String> {
-    let server = match inspector.server() {
-        Ok(server) => server,
-        Err(error) => {
-            findings.push(failed("database", &error));
-            return None;
-        }
-    };
-    findings.extend([reached(&outbox::describe(database), &server), version(&server)]);
+    let (server, protection) =
+        match inspector.server().and_then(|server| Ok((server, inspector.protection()?))) {
+            Ok(facts) => facts,
+            Err(error) => {
+                findings.push(failed("database", &error));
+                return None;
+            }
+        };
+    findings.extend([reached(&outbox::describe(database), &server, protection), version(&server)]);
 
     let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
     findings.push(match writable {
@@ -92,12 +94,19 @@ pub(super) fn unchecked(item: &'static str, error: &Error) -> Finding {
     Finding { state: State::Warning, text: format!("not checked: {}", finding.text), ..finding }
 }
 
-fn reached(address: &str, server: &ServerFacts) -> Finding {
+fn reached(address: &str, server: &ServerFacts, protection: Protection) -> Finding {
     let ServerFacts { role, round_trip, .. } = server;
     let standby = if server.is_standby { ", a standby" } else { "" };
+    let how = match protection {
+        Protection::Plain => "without TLS",
+        Protection::Encrypted => "over unverified TLS",
+        Protection::VerifiedCa => "over TLS with a verified CA",
+        Protection::VerifiedCaAndName => "over TLS with a verified CA and name",
+    };
+    let round_trip = text::duration(*round_trip);
     Finding::ok(
         "database",
-        format!("{address} accepts the login as {role}{standby}, round trip {}", text::duration(*round_trip)),
+        format!("{address} accepts the login as {role}{standby}, {how}, round trip {round_trip}"),
     )
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use postgres::config::SslMode;
 use postgres::{Client, NoTls};
 
+use crate::config::url::database::tls::Protection;
 use crate::config::url::database::{DatabaseAddress, DatabaseServer};
 use crate::error::{Error, Kind, Result};
 use crate::outbox::sql::{self, ClientExt, values};
@@ -24,7 +25,7 @@ pub(super) fn connect(
     server: &DatabaseServer,
     limit: Duration,
     what: &str,
-) -> Result<Client> {
+) -> Result<(Client, Protection)> {
     let mut options = address.options.clone();
     // Without a user, the client takes the name of the process's user. It would report a missing name as an I/O error.
     if options.get_user().is_none() && whoami::username().is_err() {
@@ -34,17 +35,17 @@ pub(super) fn connect(
     }
 
     let Some(path) = &address.search_path else { return log_in(address, options, server, limit, what) };
-    let log_in_and_check_path = |options| -> Result<Option<Client>> {
-        let mut client = log_in(address, options, server, limit, what)?;
+    let log_in_and_check_path = |options| -> Result<Option<(Client, Protection)>> {
+        let (mut client, protection) = log_in(address, options, server, limit, what)?;
         let rows = client.rows(sql::session::HAS_SEARCH_PATH, values![path]);
         let has_path = !rows.map_err(|error| failure(what, &error))?.is_empty();
-        Ok(has_path.then_some(client))
+        Ok(has_path.then_some((client, protection)))
     };
     // The URL's schema is set through the startup option `search_path`, which a pooler such as PgBouncer rejects or
     // drops. The schema `public` is usually the default already, so for that schema try without the option first.
     if path == "public" {
-        if let Some(client) = log_in_and_check_path(options.clone())? {
-            return Ok(client);
+        if let Some(logged_in) = log_in_and_check_path(options.clone())? {
+            return Ok(logged_in);
         }
     }
 
@@ -67,7 +68,7 @@ fn log_in(
     server: &DatabaseServer,
     limit: Duration,
     what: &str,
-) -> Result<Client> {
+) -> Result<(Client, Protection)> {
     // The client verifies the server's certificate against the host that it is given.
     let tls_name = server.tls_name(address.tls.mode);
     options.host(tls_name.as_ref().unwrap_or(&server.host)).port(server.port).connect_timeout(limit);
@@ -115,9 +116,9 @@ fn connect_with(
     options: &mut postgres::Config,
     server: &DatabaseServer,
     what: &str,
-) -> Result<Client> {
+) -> Result<(Client, Protection)> {
     let connected = if server.tls_name(address.tls.mode).is_none() {
-        options.ssl_mode(SslMode::Disable).connect(NoTls)
+        options.ssl_mode(SslMode::Disable).connect(NoTls).map(|client| (client, Protection::Plain))
     } else {
         connect_with_tls(options, address)?
     };
@@ -132,5 +133,5 @@ fn connect_with_tls(options: &postgres::Config, address: &DatabaseAddress) -> Re
 /// Connects without TLS. In a build without TLS, the URL parser has already rejected every `sslmode` that requires it.
 #[cfg(not(feature = "tls"))]
 fn connect_with_tls(options: &postgres::Config, _: &DatabaseAddress) -> Result<Connected> {
-    Ok(options.connect(NoTls))
+    Ok(options.connect(NoTls).map(|client| (client, Protection::Plain)))
 }

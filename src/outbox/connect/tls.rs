@@ -2,6 +2,8 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use native_tls::Protocol;
 use postgres::Socket;
@@ -9,7 +11,7 @@ use postgres::tls::{MakeTlsConnect, TlsConnect};
 use postgres_native_tls::{MakeTlsConnector, TlsConnector, TlsStream};
 
 use crate::config::tls::TlsFile;
-use crate::config::url::database::tls::{RootCertificates, TlsMode, TlsOptions};
+use crate::config::url::database::tls::{Protection, RootCertificates, TlsMode, TlsOptions};
 use crate::error::{self, Error, Kind};
 
 use super::failure::Connected;
@@ -21,12 +23,23 @@ type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 /// # Errors
 /// A certificate or key file cannot be used. The inner result holds the errors of the connection itself.
 pub(super) fn connect(options: &postgres::Config, tls: &TlsOptions) -> error::Result<Connected> {
-    // With `prefer` the server may decline TLS, so the connector is built only when it is needed. A client certificate
-    // is the exception, because an error in its files should be reported before connecting.
-    if tls.mode == TlsMode::Prefer && tls.identity.is_none() {
-        return Ok(options.connect(LazyTls { tls: tls.clone() }));
-    }
-    Ok(options.connect(MakeTlsConnector::new(connector(tls)?)))
+    let protection = match tls.mode {
+        TlsMode::Disable | TlsMode::Prefer => return connect_if_offered(options, tls),
+        TlsMode::Require => Protection::Encrypted,
+        TlsMode::VerifyCa => Protection::VerifiedCa,
+        TlsMode::VerifyFull => Protection::VerifiedCaAndName,
+    };
+    Ok(options.connect(MakeTlsConnector::new(connector(tls)?)).map(|client| (client, protection)))
+}
+
+/// Connects with TLS if the server offers it.
+fn connect_if_offered(options: &postgres::Config, tls: &TlsOptions) -> error::Result<Connected> {
+    // An error in the files of a client certificate should be reported before connecting.
+    let built = if tls.identity.is_some() { Some(connector(tls)?) } else { None };
+    let is_used = Arc::new(AtomicBool::new(false));
+    let connected = options.connect(LazyTls { tls: tls.clone(), built, is_used: Arc::clone(&is_used) });
+    let protection = if is_used.load(Ordering::Relaxed) { Protection::Encrypted } else { Protection::Plain };
+    Ok(connected.map(|client| (client, protection)))
 }
 
 /// Builds a connector that verifies as much of the server's certificate as `sslmode` asks for.
@@ -55,14 +68,18 @@ fn connector(tls: &TlsOptions) -> error::Result<native_tls::TlsConnector> {
 ///
 /// Building a connector reads every CA certificate that the system trusts, which takes longer than the rest of opening
 /// a session. A server on the same machine or on a private network often offers no TLS, so that time would be wasted.
+#[derive(Clone)]
 struct LazyTls {
     tls: TlsOptions,
+    built: Option<native_tls::TlsConnector>,
+    /// This becomes true once the server has agreed to TLS, which the client does not tell.
+    is_used: Arc<AtomicBool>,
 }
 
 /// The TLS options together with one host's name. The `postgres` crate makes one from a [`LazyTls`] for each host that
 /// it tries.
 struct LazyTlsForHost {
-    tls: TlsOptions,
+    lazy: LazyTls,
     host: String,
 }
 
@@ -72,7 +89,7 @@ impl MakeTlsConnect<Socket> for LazyTls {
     type Error = BoxedError;
 
     fn make_tls_connect(&mut self, host: &str) -> Result<LazyTlsForHost, BoxedError> {
-        Ok(LazyTlsForHost { tls: self.tls.clone(), host: host.into() })
+        Ok(LazyTlsForHost { lazy: self.clone(), host: host.into() })
     }
 }
 
@@ -83,8 +100,10 @@ impl TlsConnect<Socket> for LazyTlsForHost {
 
     fn connect(self, socket: Socket) -> Self::Future {
         Box::pin(async move {
-            let connector = TlsConnector::new(connector(&self.tls)?, &self.host);
-            Ok(connector.connect(socket).await?)
+            let LazyTls { tls, built, is_used } = self.lazy;
+            is_used.store(true, Ordering::Relaxed);
+            let built = built.map_or_else(|| connector(&tls), Ok)?;
+            Ok(TlsConnector::new(built, &self.host).connect(socket).await?)
         })
     }
 }

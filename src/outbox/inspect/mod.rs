@@ -12,6 +12,7 @@ mod table;
 use postgres::Client;
 
 use crate::config::Settings;
+use crate::config::url::database::tls::Protection;
 use crate::config::{Claim, Database};
 use crate::error::Result;
 
@@ -62,6 +63,11 @@ impl Inspector {
             None => self.opening.open(&Database { time_zone: None, ..self.database.clone() })?,
         };
         Ok(self.session.insert(session))
+    }
+
+    /// Returns the protection of the connection to the server, or to the pooler if there is one.
+    pub(crate) fn protection(&mut self) -> Result<Protection> {
+        Ok(self.session()?.protection)
     }
 
     /// Runs `work` in a transaction of its own, with the session's time limits. `what` names the operation in errors.

@@ -89,7 +89,7 @@ fn check_reports_every_item_as_ok_and_exits_with_0_on_a_healthy_setup() {
     told.ends(0);
     for (item, words) in [
         ("configuration", "valid; given by DATABASE_URL, AMQP_URL"),
-        ("database", "accepts the login as postgres, round trip"),
+        ("database", "accepts the login as postgres, without TLS, round trip"),
         ("database_version", &format!("PostgreSQL {postgres}")),
         ("writable", "takes writes"),
         ("clock", "this machine's"),

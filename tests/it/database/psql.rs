@@ -8,8 +8,9 @@ use std::{env, fs};
 
 use outboxd::Settings;
 
+use super::amqp_url;
 use crate::harness::{Certificates, Output, Postgres, PostgresOptions, Proc};
-use crate::world::{DEADLINE, OUTBOXD, init};
+use crate::world::{DEADLINE, OUTBOXD, init, servers_env};
 
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd)]
 enum Login {
@@ -190,7 +191,7 @@ fn a_server_without_tls_is_refused_if_anything_demands_a_safe_login() {
         ("", "PGSSLMODE=", Refused("PGSSLMODE")),
         ("sslmode=disable", "PGSSLMODE=", LogsIn),
         ("channel_binding=", "", Refused("channel_binding is empty")),
-        ("user=app&password=x", "PGCHANNELBINDING=require", Refused("channel binding")),
+        ("user=app&password=x", "PGCHANNELBINDING=require", Refused("channel_binding=prefer")),
         ("", "PGGSSENCMODE=require", Refused("gssencmode=disable")),
         ("gssencmode=disable", "PGGSSENCMODE=require", LogsIn),
         ("", "PGREQUIREAUTH=scram-sha-256", OursRefused("PGREQUIREAUTH")),
@@ -211,7 +212,7 @@ fn the_servers_certificate_must_come_from_the_ca_that_psql_trusts() {
         ("", "", LogsIn),
         ("host={socket}&hostaddr=127.0.0.1", "", LogsIn),
         ("sslmode=require", "", LogsIn),
-        ("sslmode=require", "root.crt={other}", untrusted),
+        ("sslmode=require", "root.crt={other}", Refused(".postgresql/root.crt are trusted")),
         ("", "PGREQUIRESSL=1 root.crt={other}", untrusted),
         ("sslmode=verify-full", "root.crt={other} SSL_CERT_FILE={ca}", untrusted),
         ("", "PGSSLMODE=verify-full PGSSLROOTCERT={other} root.crt={ca}", untrusted),
@@ -230,7 +231,7 @@ fn a_revoked_certificate_or_an_old_protocol_is_refused_where_psql_refuses_it() {
         ("sslmode=require&sslcrl=/dev/null", "root.crt={ca} root.crl={revoked}", LogsIn),
         ("sslmode=require", "root.crl={revoked}", LogsIn),
         ("sslmode=require", "root.crt={ca} PGSSLCRLDIR=/nonexistent", OursRefused("PGSSLCRLDIR")),
-        ("sslmode=require", "PGSSLMINPROTOCOLVERSION=TLSv1.3", Refused("protocol version")),
+        ("sslmode=require", "PGSSLMINPROTOCOLVERSION=TLSv1.3", Refused("ssl_min_protocol_version=TLSv1.2")),
         ("sslmode=require", "PGSSLMINPROTOCOLVERSION=TLSv1.2", LogsIn),
     ]);
 }
@@ -254,5 +255,27 @@ fn a_password_command_needs_an_sslmode_unless_the_server_is_a_socket() {
         let (login, told) = PLAIN.observe(&PLAIN.with_paths(parameters), |url| program(url, &variables));
         assert_eq!((told.code, login == Login::None), (Some(code), code == 78), "{parameters}: {told:?}");
         assert_eq!(told.stderr.contains("add sslmode=verify-full"), code == 78, "{told:?}");
+    }
+}
+
+#[test]
+fn check_says_whether_the_session_is_plain_encrypted_or_verified() {
+    let client = Certificates::make().client();
+    let identity = format!("sslcert={}&sslkey={}", client.certificate.display(), client.key.display());
+    for (server, parameters, words) in [
+        (&PLAIN, "", "without TLS"),
+        (&PLAIN, &*identity, "without TLS"),
+        (&TLS, "sslmode=disable", "without TLS"),
+        (&TLS, "host={socket}&host=127.0.0.1&sslmode=verify-full", "without TLS"),
+        (&TLS, "", "over unverified TLS"),
+        (&TLS, &*identity, "over unverified TLS"),
+        (&TLS, "sslmode=require", "over unverified TLS"),
+        (&TLS, "sslmode=require&sslrootcert={ca}", "over TLS with a verified CA"),
+        (&TLS, "sslmode=verify-full&sslrootcert={ca}", "over TLS with a verified CA and name"),
+    ] {
+        let check = |url: &str| Proc::run(OUTBOXD, &["check"], &servers_env(url, amqp_url()), DEADLINE);
+        let (login, told) = server.observe(&server.with_paths(parameters), check);
+        assert!(told.stdout.contains(&format!("as postgres, {words}, round trip")), "{parameters}: {told:?}");
+        assert_eq!(login == Login::Plain, words == "without TLS", "{parameters}");
     }
 }

@@ -19,6 +19,16 @@ pub(crate) enum TlsMode {
     VerifyFull,
 }
 
+/// The protection that a session has got. `prefer` leaves that to the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Protection {
+    Plain,
+    /// The session is encrypted, but the server's certificate was not verified.
+    Encrypted,
+    VerifiedCa,
+    VerifiedCaAndName,
+}
+
 /// The CAs that are trusted to sign the server's certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RootCertificates {
