@@ -91,7 +91,12 @@ mod slow {
         let database = server.database();
         database.connect().batch_execute("create role app login password 'hunter2'").unwrap();
         let trusting = |ca: &std::path::Path| {
-            format!("{}?sslmode=verify-ca&sslrootcert={}", database.url_as("app"), ca.display())
+            // Without `sslcrl`, a list of revoked certificates in the developer's home folder would apply.
+            format!(
+                "{}?sslmode=verify-ca&sslcrl=/dev/null&sslrootcert={}",
+                database.url_as("app"),
+                ca.display()
+            )
         };
         let with_command = |url: &str| {
             builder(url).set("database_password_command", "echo hunter2").build().unwrap().connect()
