@@ -1,15 +1,11 @@
 -- These statements erase the payloads of secret events, and find out whether that fails. secret.sql says which events are
 -- secret.
 
--- part: is_past_backlog
--- Yields 0 for a WAITING or FAILED event, and otherwise 1. This is the first column of the partial index of secret events,
--- so a search need not step over a backlog. No other index has that order (see indexes.sql).
-(case when status in ('WAITING', 'FAILED') then 0 else 1 end)
-
 -- part: is_erasable
 -- True if an event is secret, and nobody needs its payload any more. A DEAD event can be retried until its deadline.
--- Index: the partial index of secret events.
-{mentions_secret} and {is_past_backlog} between 1 and 1 and {is_secret}
+-- Index: the partial index of secret events. Its first column lets a search leave out the backlog. Its second column is
+-- `id + 0`, an order that no other index has (see indexes.sql).
+{mentions_secret} and case when status in ('WAITING', 'FAILED') then 0 else 1 end = 1 and {is_secret}
     and (status::text in ('PUBLISHED', 'EXPIRED', 'SKIPPED') or status::text = 'DEAD' and {is_overdue}) is true
 
 -- name: erasable
@@ -18,28 +14,31 @@
 -- $rows_max int8
 select id::bigint
 from {table} as outbox
-where {is_erasable} and id > $after
-order by {is_past_backlog}, outbox.id
+where {is_erasable} and id + 0 > $after
+order by outbox.id + 0
 limit $rows_max
 
 -- name: erase
 -- Empties the payloads, and renames the mark in the text of the headers, which keeps the other headers as they were written.
 -- The lock tests the row again, so an event that an operator has just retried keeps its payload. A row that another
 -- session has locked is left for the next pass.
--- Index: primary key. Locks: the rows, until the commit.
--- $ids int8[]
+-- Locks: the rows, until the commit.
+-- $first_id int8
+-- $last_id int8
+-- $rows_max int8
 update {table}
 set payload = {empty_payload},
     headers = regexp_replace(
         headers::text collate "C", E'(?<!\\\\)"x[-_]outboxd[-_]secret"(?=\\s*:)', '"x-outboxd-erased"', 'gi'
     )::json
-where {is_erasable} and id = any(array(
+where {is_erasable} and id + 0 between $first_id and $last_id and (id = any(array(
     select id
     from {table} as found
-    where {is_erasable} and id = any($ids)
-    order by {is_past_backlog}, found.id
+    where {is_erasable} and id + 0 between $first_id and $last_id
+    order by found.id + 0
+    limit $rows_max
     for no key update skip locked
-))
+))) is true
 returning id::bigint
 
 -- name: overdue
@@ -51,7 +50,7 @@ from (
     select id::bigint, coalesce({finished_before}, true) as is_late, status::text = 'PUBLISHED' as is_sent
     from {table} as outbox
     where {is_erasable}
-    order by {is_past_backlog}, outbox.id
+    order by outbox.id + 0
     limit $rows_max
 ) as erasable
 

@@ -106,8 +106,12 @@ impl Outbox {
     }
 
     fn erase_rows(&mut self, rows: &[i64], rejected: &mut Vec<i64>) -> Result<u64> {
-        // As for a delete, a row that a trigger or a constraint protects must not stop the others.
-        let query = |ids| Query::new("updating the table", sql::erase::ERASE, values![ids]).deleting();
+        let query = |ids: Vec<i64>| {
+            let (first_id, last_id) = (ids.first().copied(), ids.last().copied());
+            let parameters = values![first_id, last_id, rows_max = BATCH_ROWS];
+            // As in a delete, a row that a trigger or a constraint protects must not stop the others.
+            Query::new("updating the table", sql::erase::ERASE, parameters).deleting()
+        };
         let set_aside = |_: &mut Self, row, _| {
             rejected.push(row);
             if rejected.len() < REJECTED_MAX { Ok(None) } else { Err(rejection(row)) }

@@ -171,7 +171,7 @@ fn fragments(index: Index) -> Option<&'static [&'static str]> {
         Index::Refused => Some(&["(id)", "'FAILED'", "'DEAD'"]),
         Index::Due => Some(&["last_retried_at", "available_at", ", id)", "'WAITING'", "'FAILED'"]),
         Index::Expiring => Some(&["(expired_at)", "available_at", "'WAITING'", "'FAILED'"]),
-        Index::Secret => Some(&["x_outboxd_secret", "COLLATE \"C\"", ", id)", "'WAITING'", "'FAILED'"]),
+        Index::Secret => Some(&["x_outboxd_secret", "COLLATE \"C\"", "id + 0", "'WAITING'", "'FAILED'"]),
         Index::EventId | Index::EventText => None,
     }
 }

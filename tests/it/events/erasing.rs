@@ -85,6 +85,20 @@ fn once_erases_the_secret_events_that_nobody_needs_and_no_others() {
 }
 
 #[test]
+fn each_batch_reads_only_its_own_rows() {
+    let mut world = routed(World::new());
+    world.sql(&format!(
+        "insert into event_outbox (event_id, event_type, payload, status, headers)
+         select n, 't', '\"token\"', 'SKIPPED', {MARK} from generate_series(1, 10000) as n"
+    ));
+    world.once(&[], 0);
+    world.wait_for_statistics();
+    let sql = "select idx_tup_read from pg_stat_user_indexes where indexrelname = 'event_outbox_secret'";
+    let read: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+    assert!(read < 50_000 && kept(&mut world).is_empty(), "{read} entries");
+}
+
+#[test]
 fn an_erased_event_that_is_set_to_waiting_becomes_dead_unsent() {
     let mut world = World::new();
     let queue = world.queue();
