@@ -28,10 +28,10 @@ fn the_manual_lists_every_index_with_its_columns() {
         format!("{}, partial: {}", Vec::from_iter(names).join(" "), number >= 2)
     });
     // The join leaves out an expression, which the page describes in words.
-    let created = "select indexrelid::regclass || ' ' || string_agg(attname, ' ' order by place)
+    let created = "select concat_ws(' ', indexrelid::regclass, string_agg(attname, ' ' order by place))
             || ', partial: ' || bool_and(indpred is not null)
         from pg_index cross join unnest(indkey) with ordinality as key (number, place)
-        join pg_attribute on attrelid = indrelid and attnum = number
+        left join pg_attribute on attrelid = indrelid and attnum = number
         where indrelid = 'event_outbox'::regclass group by indexrelid";
     assert_eq!(BTreeSet::from_iter(listed), texts(&mut World::new(), created));
 }
