@@ -24,8 +24,8 @@ set local time zone {time_zone}
 set local transaction_timeout = 0
 
 -- name: read_write
--- Lets a dry run lock rows in a session that is read-only by default. No transaction that changes anything may use this
--- statement. It must run before the transaction's first query.
+-- Lets a dry run lock rows and try its statement in a session that is read-only by default. The transaction must be rolled
+-- back. This statement must run before the transaction's first query.
 set transaction read write
 
 -- name: by_index

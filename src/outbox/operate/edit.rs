@@ -59,7 +59,12 @@ impl Edit<'_> {
     /// Runs the statement on no rows. An error here, such as a missing privilege, cannot be caused by a row, and a dry
     /// run reports it too. `grant` is the remedy if the statement needs more privileges than a relay has.
     pub(super) fn check(&mut self, extra: &Values<'static>, grant: Option<&str>) -> Result<()> {
-        self.query(&[], true, extra).rows(self.outbox).map(drop).map_err(|error| if_denied(error, grant))
+        let mut query = self.query(&[], true, extra);
+        if self.dry_run {
+            // A dry run works in a read-only session too. The rollback undoes what a statement's trigger has written.
+            query = query.after(sql::session::READ_WRITE).undone_if(|_| true);
+        }
+        query.rows(self.outbox).map(drop).map_err(|error| if_denied(error, grant))
     }
 
     /// Passes each page's matches to `change`, until the search ends, its limit is reached, or `should_continue`

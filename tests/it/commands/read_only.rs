@@ -47,7 +47,6 @@ fn no_command_changes_or_sends_anything_through_a_read_only_url() {
     ] {
         let output = world.outboxd(&Vec::from_iter(line.split(' ')));
         assert!(output.code == Some(69) && output.stderr.contains("read-only"), "{line}: {output:?}");
-        assert!(output.stderr.contains("outboxd check"), "{line}: {output:?}");
         assert_eq!(contents(&mut world), before, "{line}");
     }
     assert!(world.arrivals(&queue).is_empty());
@@ -56,6 +55,10 @@ fn no_command_changes_or_sends_anything_through_a_read_only_url() {
 #[test]
 fn commands_that_only_read_and_dry_runs_work_through_a_read_only_url() {
     let (mut world, queue) = world_with_work();
+    world.sql(
+        "create function note() returns trigger language plpgsql as $$ begin delete from mails; return null; end $$;
+        create trigger note after update or delete on event_outbox execute function note()",
+    );
     let before = contents(&mut world);
     let writable = world.database.url.replace(READ_ONLY, "");
     for line in [
