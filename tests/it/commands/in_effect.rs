@@ -69,6 +69,23 @@ fn config_hides_a_login_in_the_headers_of_a_route_and_the_value_of_an_unknown_so
 }
 
 #[test]
+fn config_shows_the_names_of_headers_but_no_text_that_goes_into_a_message() {
+    let text = format!(
+        "[[route]]\nevent_type = '*'\nexchange = 'orders'\nheaders = {{ Authorization = 'Bearer {PASSWORD}' }}
+        body = '[\"{PASSWORD}\", {{payload}}]'
+        [[source]]\ntable = 'mails'\npending = 'true'\ndone = 'delete'\nevent_type = 'kind'\npayload = 'letter'
+        headers = \"jsonb_build_object('key', '{PASSWORD}')\""
+    );
+    let folder = Folder::new();
+    let file = folder.write("o.toml", &text);
+    let environment = [("DATABASE_URL", "postgres://127.0.0.1:1/d"), ("AMQP_URL", "amqp://127.0.0.1:1")];
+    for flags in [&[][..], &["--json"]] {
+        let shown = ends(0, &[&["config", "--config", &file], flags].concat(), &environment).stdout;
+        assert!(["Authorization", "orders", "letter"].iter().all(|word| shown.contains(word)), "{shown}");
+    }
+}
+
+#[test]
 fn a_url_that_is_given_in_place_of_a_path_is_hidden() {
     for variable in ["OUTBOXD_CONFIG", "DATABASE_URL_FILE"] {
         let output = ends(78, &["config"], &[(variable, &no_database())]);

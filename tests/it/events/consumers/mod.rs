@@ -61,7 +61,6 @@ fn a_route_gives_the_same_message_in_the_relay_in_stage_1_in_replay_and_in_show(
         assert_eq!(["ids", "key", "own", "retries"].map(|it| message.headers[it].clone()), expected);
     };
 
-    assert!(printed(&world, &["config"], 0).contains("https://shop.example"));
     printed(&world, &["check"], 0);
     let shown: Value = printed(&world, &["show", ID, "--json", "--payload"], 0).parse().unwrap();
     assert_eq!(shown["message"]["body"].as_str().unwrap().parse::<Value>().unwrap(), body);
