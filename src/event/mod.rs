@@ -6,6 +6,7 @@ pub(crate) mod last_error;
 pub(crate) mod reason;
 mod row;
 
+use std::fmt;
 use std::ops::AddAssign;
 use std::time::Duration;
 
@@ -77,7 +78,7 @@ impl Event {
 }
 
 /// An event's headers as they were read from the outbox table.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum Headers {
     /// The column is null.
     None,
@@ -88,8 +89,19 @@ pub enum Headers {
     TooLarge(usize),
 }
 
+/// The text is left out, because a header may hold a secret.
+impl fmt::Debug for Headers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::None => f.write_str("None"),
+            Self::Json(text) => write!(f, "Json({} bytes)", text.len()),
+            Self::TooLarge(bytes) => write!(f, "TooLarge({bytes})"),
+        }
+    }
+}
+
 /// An event's payload as it was read from the outbox table.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum Payload {
     /// The payload's bytes, exactly as they are stored.
@@ -98,6 +110,17 @@ pub enum Payload {
     TooLarge(usize),
     /// The column is null.
     Missing,
+}
+
+/// The bytes are left out, because they may hold a secret.
+impl fmt::Debug for Payload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stored(bytes) => write!(f, "Stored({} bytes)", bytes.len()),
+            Self::TooLarge(bytes) => write!(f, "TooLarge({bytes})"),
+            Self::Missing => f.write_str("Missing"),
+        }
+    }
 }
 
 /// The result of one attempt to publish an event. `policy` decides from this result what is written to the row.

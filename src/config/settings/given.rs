@@ -19,7 +19,7 @@ const PROBLEMS_MAX: usize = 50;
 
 /// One unparsed value that the user gave, under the name that its origin uses for the setting.
 // This struct must not gain a field, because released programs may list all of its fields.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Given {
     /// The name as it was written: `--batch-rows`, `OUTBOXD_BATCH_ROWS`, or `batch_rows` in a file and in
     /// code.
@@ -28,6 +28,16 @@ pub struct Given {
     pub value: String,
     /// The place where the value was given.
     pub origin: Origin,
+}
+
+/// The value is left out, because it may be a URL with a password, or a route's headers.
+impl fmt::Debug for Given {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Given")
+            .field("name", &self.name)
+            .field("origin", &self.origin)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The place where a value was given. If a setting is given in several places, an earlier variant wins over a later

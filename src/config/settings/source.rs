@@ -174,8 +174,11 @@ impl Source {
 /// The headers and the payload are left out, because they may hold a secret, such as a consumer's token.
 impl fmt::Debug for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let is_shown = |entry: &&Given| !matches!(entry.name.as_str(), "headers" | "payload");
-        let entries: Vec<_> = self.entries.iter().filter(is_shown).collect();
-        f.debug_struct("Source").field("entries", &entries).field("origin", &self.origin).finish()
+        let mut source = f.debug_struct("Source");
+        for entry in self.entries.iter().filter(|entry| !matches!(entry.name.as_str(), "headers" | "payload"))
+        {
+            source.field(&entry.name, &entry.value);
+        }
+        source.field("origin", &self.origin).finish_non_exhaustive()
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! This file uses neither a clock nor the database. An event without an id gets one when it is appended.
 
+use std::fmt;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -31,7 +32,6 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 ///
 /// ```no_run
 /// use outboxd::NewEvent;
-/// use outboxd::postgres::{Client, NoTls};
 /// use serde_json::json;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -39,7 +39,7 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 ///     .payload(json!({"order": 7, "total": "49.90"}))
 ///     .ordering_key("order-7");
 ///
-/// let mut client = Client::connect("postgres://app@localhost/app", NoTls)?;
+/// let mut client = outboxd::connect("postgres://app@localhost/app")?;
 /// let mut tx = client.transaction()?;
 /// outboxd::lock_keys(&mut tx, &["order-7"])?; // before the transaction changes or locks a row
 /// tx.execute("update orders set status = 'paid' where id = $1", &[&7])?;
@@ -48,7 +48,7 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Clone, PartialEq)]
 #[must_use = "the event is not written until it is passed to append"]
 pub struct NewEvent {
     pub(crate) event_type: String,
@@ -66,9 +66,33 @@ pub struct NewEvent {
     pub(crate) event_id: Option<String>,
 }
 
+/// The headers are left out, because they may hold a secret.
+impl fmt::Debug for NewEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NewEvent")
+            .field("event_type", &self.event_type)
+            .field("event_id", &self.event_id)
+            .field("payload", &self.payload)
+            .field("is_secret", &self.is_secret)
+            .field("ordering_key", &self.ordering_key)
+            .field("exchange", &self.exchange)
+            .field("routing_key", &self.routing_key)
+            .field("expires_in", &self.expires_in)
+            .field("due", &self.due)
+            .finish_non_exhaustive()
+    }
+}
+
 /// The argument of [`NewEvent::payload`]. It can be made from text, UTF-8 bytes, or a JSON value.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct NewPayload(Vec<u8>);
+
+/// The bytes are left out, because they may hold a secret.
+impl fmt::Debug for NewPayload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "NewPayload({} bytes)", self.0.len())
+    }
+}
 
 /// The time at which an event may first be sent.
 #[derive(Debug, Clone, Copy, PartialEq)]
