@@ -43,7 +43,7 @@ fn no_command_changes_or_sends_anything_through_a_read_only_url() {
         "retry --all",
         "purge --older-than 1d",
         "init --inbox",
-        &format!("replay --queue {queue} --since 3d"),
+        &format!("replay --to {queue} --since 3d"),
     ] {
         let output = world.outboxd(&Vec::from_iter(line.split(' ')));
         assert!(output.code == Some(69) && output.stderr.contains("read-only"), "{line}: {output:?}");
@@ -71,7 +71,7 @@ fn commands_that_only_read_and_dry_runs_work_through_a_read_only_url() {
         "skip --all --dry-run",
         "retry --all --dry-run",
         "purge --older-than 1d --dry-run",
-        &format!("replay --queue {queue} --since 3d --dry-run"),
+        &format!("replay --to {queue} --since 3d --dry-run"),
     ] {
         let arguments = Vec::from_iter(line.split(' '));
         let output = world.outboxd(&arguments);

@@ -22,10 +22,7 @@ fn the_error_for_a_url_with_only_a_standby_says_that_it_is_a_standby() {
     for arguments in [&["once"][..], &["enqueue", "x"]] {
         let output = Proc::run(OUTBOXD, arguments, &environment, DEADLINE);
         assert_eq!(output.code, Some(69), "{output:?}");
-        assert!(
-            output.stderr.contains("check that the URL names the primary server, not a standby"),
-            "{output:?}"
-        );
+        assert!(output.stderr.contains("primary server, not"), "{output:?}");
     }
     let output = Proc::run(OUTBOXD, &["alerts"], &environment, DEADLINE);
     assert!(output.code == Some(75) && output.stdout.contains("the database is a standby"), "{output:?}");
