@@ -8,6 +8,8 @@ mod numbers;
 pub mod properties;
 pub(crate) mod secret;
 
+use std::fmt;
+
 use serde_json::{Map, Value};
 
 pub use crate::compat::routing::encode;
@@ -33,7 +35,7 @@ pub const POSSIBLE_DUPLICATE: &str = "x-outboxd-possible-duplicate";
 
 /// An AMQP message that is ready to be published.
 // This struct must not gain a field, because released programs may list all of its fields.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub struct Message {
     /// The name of the exchange. It is empty for the default exchange.
     pub exchange: String,
@@ -55,6 +57,18 @@ pub struct Message {
     pub headers: Map<String, Value>,
     /// The payload's exact bytes. If the route has a `body` template, this is the filled-in template.
     pub body: Vec<u8>,
+}
+
+/// The headers and the body are left out, because they may hold a secret.
+impl fmt::Debug for Message {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Message")
+            .field("exchange", &self.exchange)
+            .field("routing_key", &self.routing_key)
+            .field("message_id", &self.message_id)
+            .field("event_type", &self.event_type)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Message {

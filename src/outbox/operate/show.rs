@@ -1,6 +1,8 @@
 //! Reads all details of one event, and finds out why it is or is not due. This file changes no row. It locks the
 //! event's row for a moment, to learn whether a relay is sending it.
 
+use std::fmt;
+
 use super::filter::Reference;
 use super::list::{Listed, text};
 use super::named::rows_of;
@@ -30,7 +32,7 @@ pub struct Show {
 
 /// All details of one event, as [`Outbox::show`] returns them.
 // This struct must not gain a field, because released programs may list all of its fields.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub struct Shown {
     /// The fields that [`Outbox::list`] also returns.
     pub listed: Listed,
@@ -67,6 +69,23 @@ pub struct Way {
     pub routing_key: String,
     /// If this is true, the broker returns the message when it cannot route it to any queue.
     pub mandatory: bool,
+}
+
+/// The payload is left out, because it may hold a secret.
+impl fmt::Debug for Shown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shown")
+            .field("listed", &self.listed)
+            .field("last_retried_at", &self.last_retried_at)
+            .field("expired_at", &self.expired_at)
+            .field("published_at", &self.published_at)
+            .field("headers", &self.headers)
+            .field("exchange", &self.exchange)
+            .field("routing_key", &self.routing_key)
+            .field("payload_length", &self.payload_length)
+            .field("standing", &self.standing)
+            .finish_non_exhaustive()
+    }
 }
 
 impl Shown {

@@ -3,6 +3,7 @@
 mod background;
 pub mod compile;
 mod connect;
+mod debug;
 mod examples;
 mod manual;
 mod remedies;
