@@ -1,8 +1,8 @@
 //! Decides when a relay erases secret events. It does nothing until it gets a [`Cue`], so a table without secret events
 //! costs no statement and no login.
 //!
-//! A polling relay erases on a thread with a session of its own. So neither a long drain, nor a long `interval`, nor the
-//! broker's outage delays the erasing, and the erasing delays no event.
+//! A polling relay erases on a thread with a session of its own. So neither a long drain, nor a long `interval`, nor
+//! the broker's outage delays the erasing, and the erasing delays no event.
 
 use std::thread;
 use std::time::Duration;

@@ -13,7 +13,8 @@ const MARK: &str = r#"'{"x-outboxd-secret": true}'"#;
 const PAST: &str = "now() - interval '1 hour'";
 
 /// The privileges that the manual gives to a relay without secret events, and to the people on call.
-const USUAL: &str = "select, update (status, fail_count, available_at, expired_at, last_retried_at, published_at, last_error)";
+const USUAL: &str = "select, update (status, fail_count, available_at, expired_at, \
+    last_retried_at, published_at, last_error)";
 
 fn routed(world: World) -> World {
     let queue = world.queue();
