@@ -14,7 +14,7 @@ use crate::error::{Result, item};
 use crate::message::Message;
 use crate::message::properties::{Properties, is_json};
 use crate::outbox::Outbox;
-use crate::relay::{DryRun, Plan, Preview, Previewed, Sample, preview_each, sample};
+use crate::relay::{DryRun, Plan, Preview, Previewed, Sample, ShownMessage, preview_each, sample};
 use crate::text;
 
 /// A dry run shows at most this many events.
@@ -27,7 +27,7 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, format: Format) ->
     let mut misspelt = None;
     let mut dry_run = preview_each(config, SHOWN_MAX, |event, message| {
         if misspelt.is_none() {
-            misspelt = message.and_then(Message::misspelt_header);
+            misspelt = message.and_then(|message| message.head.misspelt_header());
         }
         not_json.count(message);
         let message = if with_messages { message } else { None };
@@ -56,7 +56,9 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, format: Format) ->
         }
         dry_run.findings.extend(not_json.finding());
         dry_run.findings.extend(
-            misspelt.or_else(|| samples.iter().find_map(|sample| sample.message.as_ref()?.misspelt_header())),
+            misspelt.or_else(|| {
+                samples.iter().find_map(|sample| sample.message.as_ref()?.head.misspelt_header())
+            }),
         );
     }
 
@@ -111,11 +113,11 @@ struct NotJson {
 }
 
 impl NotJson {
-    fn count(&mut self, message: Option<&Message>) {
-        let Some(message) = message else { return };
+    fn count(&mut self, message: Option<&ShownMessage>) {
+        let Some(ShownMessage { head: message, body: Some(body) }) = message else { return };
         let Properties { content_type, content_encoding, .. } = message.properties();
         let should_be_json = content_type.is_some_and(is_json) && content_encoding.is_none();
-        if should_be_json && serde_json::from_slice::<IgnoredAny>(&message.body).is_err() {
+        if should_be_json && serde_json::from_slice::<IgnoredAny>(body).is_err() {
             self.messages += 1;
             self.first_event_id.get_or_insert_with(|| message.message_id.clone());
         }
@@ -178,7 +180,7 @@ fn summary(seen: &Preview) -> String {
 }
 
 /// Prints a line for each part of the message, and an empty line after them. A message is data, and gets no layout.
-fn print_message(message: &Message) {
+fn print_message(ShownMessage { head: message, body }: &ShownMessage) {
     let line = |name: &str, value: &str| print::line(format_args!("  {name:<17} {}", print::one_line(value)));
     line("mandatory", &message.mandatory.to_string());
     for (name, value) in properties(message) {
@@ -189,9 +191,10 @@ fn print_message(message: &Message) {
         // Some clients always send a table, so a consumer may fail without one.
         None => line("headers", "none: the message has no header table"),
     }
-    match std::str::from_utf8(&message.body) {
-        Ok(body) => line("body", body),
-        Err(_) => line("body_base64", &BASE64_STANDARD.encode(&message.body)),
+    match text_or_base64(body.as_deref()) {
+        Printable { text: Some(text), .. } => line("body", text),
+        Printable { base64: Some(base64), .. } => line("body_base64", &base64),
+        _ => line("secret", "the body is not shown"),
     }
     print::line("");
 }
@@ -232,7 +235,7 @@ fn headers(message: &Message) -> Value {
     message.plain_headers().map(|(name, value)| (name, value.clone())).collect()
 }
 
-fn event_json(event: &Previewed, message: Option<&Message>) -> Value {
+fn event_json(event: &Previewed, message: Option<&ShownMessage>) -> Value {
     let (exchange, routing_key, reason) = match &event.plan {
         Plan::Publish { exchange, routing_key } => (Some(exchange), Some(routing_key), None),
         Plan::Refuse(reason) | Plan::Dead(reason) | Plan::Expire(reason) => (None, None, Some(reason)),
@@ -250,13 +253,14 @@ fn event_json(event: &Previewed, message: Option<&Message>) -> Value {
     })
 }
 
-fn message_json(message: &Message) -> Value {
-    let Printable { text: body, base64: body_base64 } = text_or_base64(Some(&message.body));
+fn message_json(ShownMessage { head: message, body: bytes }: &ShownMessage) -> Value {
+    let Printable { text: body, base64: body_base64 } = text_or_base64(bytes.as_deref());
     json!({
         "mandatory": message.mandatory,
         "properties": properties(message),
         "headers": headers(message),
-        "body_bytes": message.body.len(),
+        "secret": bytes.is_none(),
+        "body_bytes": bytes.as_ref().map(Vec::len),
         "body": body,
         "body_base64": body_base64,
     })

@@ -8,7 +8,8 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::event::Event;
 use crate::event::Row;
-use crate::message::Message;
+use crate::message::secret::has_mark;
+use crate::message::{Message, SECRET};
 use crate::outbox::{ClaimRequest, ClaimResult, ClaimScope, Expected, Outbox, SPAN_MAX, ScanKind};
 use crate::policy::{Settlement, decide, end_unsent};
 use crate::source::{self, NewestEvent, Scheduled};
@@ -105,11 +106,26 @@ pub(crate) struct DryRun {
     pub(crate) idle_sources: Vec<Source>,
 }
 
+/// A message as a dry run may show it.
+pub(crate) struct ShownMessage {
+    /// The message, whose `body` has been moved out.
+    pub(crate) head: Message,
+    /// The message's body, or `None` if the event is secret.
+    pub(crate) body: Option<Vec<u8>>,
+}
+
+impl ShownMessage {
+    fn of(mut head: Message, event: &Event) -> Self {
+        let body = std::mem::take(&mut head.body);
+        Self { head, body: (!has_mark(&event.headers, SECRET)).then_some(body) }
+    }
+}
+
 /// An example of a source's messages, built from its newest row. A dry run shows it when the source has no pending row.
 pub(crate) struct Sample {
     pub(crate) table: TableName,
     pub(crate) event: Previewed,
-    pub(crate) message: Option<Message>,
+    pub(crate) message: Option<ShownMessage>,
 }
 
 /// Returns a sample for the source, unless it has no row at all. If the row cannot be read, a warning is added to
@@ -133,7 +149,7 @@ pub(crate) fn sample(
 pub(crate) fn preview_each(
     config: &Settings,
     limit: usize,
-    mut show: impl FnMut(&Previewed, Option<&Message>),
+    mut show: impl FnMut(&Previewed, Option<&ShownMessage>),
 ) -> Result<DryRun> {
     let mut outbox = Outbox::with(config);
     let mut seen = Preview { more: true, ..Preview::default() };
@@ -197,7 +213,7 @@ pub(crate) fn preview_each(
 struct PreviewedRow {
     event: Previewed,
     /// The event's message, if the relay would publish one.
-    message: Option<Message>,
+    message: Option<ShownMessage>,
 }
 
 fn previewed(mut row: Row, config: &Settings) -> PreviewedRow {
@@ -208,7 +224,7 @@ fn previewed(mut row: Row, config: &Settings) -> PreviewedRow {
 
 struct PlanAndMessage {
     plan: Plan,
-    message: Option<Message>,
+    message: Option<ShownMessage>,
 }
 
 /// Returns what the relay would do with the event, and the message if it would publish one.
@@ -220,7 +236,8 @@ fn plan(event: &mut Row, config: &Settings) -> PlanAndMessage {
         (None, Ok(message)) => {
             let exchange = message.exchange.clone();
             let routing_key = message.routing_key.clone();
-            return PlanAndMessage { plan: Plan::Publish { exchange, routing_key }, message: Some(message) };
+            let message = Some(ShownMessage::of(message, event));
+            return PlanAndMessage { plan: Plan::Publish { exchange, routing_key }, message };
         }
     };
     let plan = match unsent {

@@ -137,7 +137,7 @@ fn a_dry_run_prints_the_same_message_that_a_real_run_sends() {
         "headers": { "origin": "shop" },
         "body_bytes": arrived.body.len(),
         "body": arrived.text(),
-        "body_base64": null,
+        "secret": false, "body_base64": null,
     });
     assert_eq!(document["events"][0]["message"], expected);
 }
