@@ -19,6 +19,7 @@ mod republish;
 mod retention;
 mod retry;
 mod row_security;
+mod secret;
 mod show;
 mod skip;
 mod snapshots;
