@@ -166,13 +166,14 @@ fn dead(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let [list, retry, skip] =
         ["list", "retry", "skip"].map(|command| shell::outboxd(command, table).words("--status dead"));
     let text = format!("{}{events} for a person", at_least(facts.more_dead));
-    Some(alert(
-        DEAD,
-        text,
-        Remedy::step("see:", list)
-            .then_step("fix the cause, then run:", retry)
-            .then_step("or to give up all dead events, run:", skip),
-    ))
+    let see = Remedy::step("see:", list);
+    let remedy = if facts.erased >= facts.dead && !facts.more_dead {
+        see.then_step("the secret payloads have been erased, so give up all dead events with:", skip)
+    } else {
+        see.then_step("fix the cause, then run:", retry)
+            .then_step("or to give up all dead events, run:", skip)
+    };
+    Some(alert(DEAD, text, remedy))
 }
 
 fn held_back(wait: Wait, table: &TableName) -> Finding {

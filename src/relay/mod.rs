@@ -80,7 +80,7 @@ pub use crate::error::finding::{Finding, State};
 pub use crate::event::reason::Reason;
 pub use host::answer::Answer;
 pub use host::background::{RelayHandle, Stopped};
-pub(crate) use host::preview::{DryRun, Sample, preview_each, sample};
+pub(crate) use host::preview::{DryRun, Sample, ShownMessage, preview_each, sample};
 pub use host::preview::{Plan, Preview, Previewed, preview, preview_with};
 pub use host::progress::Status;
 pub use host::stage1::Stage1;
