@@ -151,7 +151,8 @@ fn a_partitioned_table_is_erased_whoever_finished_the_event() {
     let mut world = routed(World::on(Servers::shared().database(), Servers::shared().amqp_url()));
     world.sql(&layout());
     world.sql("alter table event_outbox add headers jsonb");
-    write(&mut world, "before init", "PUBLISHED", MARK, "null");
+    write(&mut world, "before init", "WAITING", MARK, "null");
+    world.sql("update event_outbox set status = 'PUBLISHED', published_at = now()");
     init(&world.database.url);
     world.once(&[], 0);
     assert_eq!(kept(&mut world), [""; 0]);
