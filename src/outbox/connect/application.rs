@@ -6,7 +6,7 @@ use std::time::Duration;
 use postgres::Client;
 
 use crate::config::Settings;
-use crate::config::url::database::DatabaseAddress;
+use crate::config::url::database::{DatabaseAddress, socket};
 use crate::error::{Error, Kind, Result};
 
 use super::session::SessionOpener;
@@ -60,7 +60,7 @@ pub(super) fn without_relay_defaults(mut address: DatabaseAddress, url: &str) ->
         address.options.application_name("");
     }
     // This timeout would also end a large upload while the server waits for a lock, and so reads nothing.
-    if !url.contains("tcp_user_timeout") {
+    if !socket::sets_user_timeout(url) {
         address.options.tcp_user_timeout(Duration::ZERO);
     }
     address

@@ -4,7 +4,7 @@
 mod demands;
 mod keywords;
 mod parameters;
-mod socket;
+pub(crate) mod socket;
 pub(crate) mod tls;
 
 use core::net::IpAddr;

@@ -15,6 +15,11 @@ const KEEPALIVE_INTERVAL_S: u32 = 5;
 const KEEPALIVE_RETRIES: u32 = 3;
 const USER_TIMEOUT_MS: u32 = 10_000;
 
+/// Returns whether the URL itself sets `tcp_user_timeout`.
+pub(crate) fn sets_user_timeout(url: &str) -> bool {
+    super::parameters::parse(url).is_ok_and(|parameters| parameters.contains_key("tcp_user_timeout"))
+}
+
 /// The timeouts of a session's socket. A field is `None` if the system's default applies, which libpq writes as 0.
 pub(super) struct SocketOptions {
     pub(super) connect_timeout: Option<Duration>,
