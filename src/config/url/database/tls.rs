@@ -21,6 +21,7 @@ pub(crate) enum TlsMode {
 
 /// The protection that a session has got. `prefer` leaves that to the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(not(feature = "tls"), allow(dead_code))]
 pub(crate) enum Protection {
     Plain,
     /// The session is encrypted, but the server's certificate was not verified.
