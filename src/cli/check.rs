@@ -28,6 +28,7 @@ pub(crate) fn check(matches: &ArgMatches, environment: &Environment) -> Exit {
     let mut report = diagnosis::check(&subject);
 
     let mut of_this_machine = configuration(&gathered);
+    of_this_machine.extend(gathered.home_root_warning());
     of_this_machine.extend(exposed_passwords(matches));
     report.findings.splice(0..0, of_this_machine);
 

@@ -15,7 +15,7 @@ use super::invocation::{self, Process};
 use super::logging;
 use super::mangled;
 use super::secrets::{self, why};
-use crate::config::environment::home_files;
+use crate::config::environment::{home_files, home_root_in_use};
 use crate::config::read::Input;
 use crate::config::{
     Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
@@ -173,6 +173,19 @@ impl Gathered {
             problems.extend(more.into_iter().filter(|problem| !problem.is_missing()));
         }
         Err(Problems(problems))
+    }
+
+    /// Warns if this command verifies the packaged service's database with CAs from its user's home folder. The service
+    /// has no home folder, so it verifies less than `check` reports, or cannot connect.
+    pub(super) fn home_root_warning(&self) -> Option<Finding> {
+        self.service.as_ref()?;
+        let settings = self.input.for_relay().ok()?;
+        let path = home_root_in_use(&settings.database)?;
+        Some(Finding::warning(
+            "configuration",
+            format!("this command trusts the CAs in {path}, but the systemd service cannot see that file"),
+            "copy the file to /etc/ssl, and name the copy in the database's URL with sslrootcert=PATH",
+        ))
     }
 
     /// Returns the flags and variables with which a suggested command finds these values.
@@ -591,6 +604,33 @@ mod tests {
         }
         let command = etc.suggested(&[config, ("PGSSLROOTCERT", "-----BEGIN CERTIFICATE-----")]);
         assert!(command.starts_with("PGSSLROOTCERT=") && !command.contains("BEGIN"), "{command}");
+    }
+
+    #[cfg(feature = "tls")]
+    #[test]
+    fn check_warns_if_only_its_own_home_folder_has_the_cas_for_the_services_database() {
+        let etc = Etc::with_production_in("outboxd/database_url");
+        etc.write("outboxd/amqp_url", "amqp://mq");
+        let warns = |parameters: &str, variables: &[(&str, &str)]| {
+            etc.write("outboxd/database_url", &format!("{PRODUCTION}?{parameters}"));
+            let (command, matches) = matches(&["check"]);
+            let environment =
+                Vec::from_iter(variables.iter().map(|(name, value)| (name.into(), value.into())));
+            let mut gathered = collect(etc.0.path(), &command, &matches, &environment);
+            let (name, value) = ("~/.postgresql/root.crt".into(), "/root/.postgresql/root.crt".into());
+            gathered.input.given.push(Given { name, value, origin: Origin::Environment });
+            gathered.input.for_relay().unwrap();
+            gathered.home_root_warning().is_some()
+        };
+
+        assert!(warns("sslmode=require", &[]) && warns("sslmode=verify-full", &[]));
+        for parameters in
+            ["sslmode=prefer", "sslmode=require&sslrootcert=/ca.pem", "sslmode=require&host=/run"]
+        {
+            assert!(!warns(parameters, &[]), "{parameters}");
+        }
+        let own_urls = [("DATABASE_URL", "postgres://db/staging?sslmode=require"), ("AMQP_URL", "amqp://mq")];
+        assert!(!warns("sslmode=require", &own_urls));
     }
 
     #[test]

@@ -3,9 +3,11 @@
 
 use std::env;
 
+use super::Database;
 use super::libpq::{DEMANDING_VARIABLES, HOME_CRL, HOME_ROOT};
 use super::settings::given::{Given, Origin};
-use super::url::database::tls::as_libpq_mode;
+use super::url::database::DatabaseAddress;
+use super::url::database::tls::{RootCertificates, TlsMode, as_libpq_mode};
 
 /// Returns the files about TLS that libpq would find in the home folder.
 pub(crate) fn home_files() -> Vec<Given> {
@@ -18,6 +20,13 @@ pub(crate) fn home_files() -> Vec<Given> {
         path.exists().then(|| given(name, &path.to_string_lossy()))
     };
     [HOME_ROOT, HOME_CRL].into_iter().filter_map(existing).collect()
+}
+
+/// Returns the path of the home folder's file of CAs, if sessions with this database are verified against that file.
+pub(crate) fn home_root_in_use(database: &Database) -> Option<&str> {
+    let path = database.fallbacks.iter().find(|fallback| fallback.variable() == HOME_ROOT)?.value().expose();
+    let tls = DatabaseAddress::of(database).ok()?.tls;
+    (tls.mode >= TlsMode::VerifyCa && tls.root == RootCertificates::File(path.into())).then_some(path)
 }
 
 /// Returns the variables and files that an embedded relay obeys. They may make a session safer than its URL does, but
