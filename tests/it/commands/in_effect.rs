@@ -86,6 +86,19 @@ fn config_shows_the_names_of_headers_but_no_text_that_goes_into_a_message() {
 }
 
 #[test]
+fn the_error_for_a_mistake_in_a_routes_headers_or_body_does_not_quote_them() {
+    let folder = Folder::new();
+    let environment = [("DATABASE_URL", "postgres://127.0.0.1:1/d"), ("AMQP_URL", "amqp://127.0.0.1:1")];
+    let headers = format!("headers = {{ a = '{PASSWORD}', b = '{{typo}}' }}");
+    for line in [headers, format!("body = '[\"{PASSWORD}\", {{typo}}]'")] {
+        let file =
+            folder.write("o.toml", &format!("[[route]]\nevent_type = '*'\nexchange = 'orders'\n{line}"));
+        let told = ends(78, &["config", "--config", &file], &environment).stderr;
+        assert!(told.contains("line 4") && told.contains("{typo}") && !told.contains(PASSWORD), "{told}");
+    }
+}
+
+#[test]
 fn a_url_that_is_given_in_place_of_a_path_is_hidden() {
     for variable in ["OUTBOXD_CONFIG", "DATABASE_URL_FILE"] {
         let output = ends(78, &["config"], &[(variable, &no_database())]);
