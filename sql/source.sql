@@ -438,6 +438,7 @@ select
         when event.fault is not null then event.fault
         when {has_event_ids} then (
             select case
+                when {is_erased} then 'id_erased'
                 when (earlier.event_type::text, earlier.payload::text, earlier.ordering_key::text, earlier.headers::jsonb,
                         earlier.exchange::text, earlier.routing_key::text)
                     is distinct from (event.event_type, event.payload::text, event.ordering_key, event.headers,

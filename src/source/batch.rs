@@ -209,6 +209,11 @@ pub(super) fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) 
             "created_at or available_at is more than 100 years ahead",
             "fix the row or the [[source]]; to_timestamp takes seconds, so divide milliseconds by 1000.0",
         ),
+        // The row cannot be compared with the event any more, and `done` may have overwritten its payload.
+        Some("id_erased") => stuck(
+            &format!("the secret event with event_id {event_id:?} has been erased, and cannot be sent again"),
+            "mark the row as done, or give it a new event_id to send its present payload as a new event",
+        ),
         Some("id_published") => id_taken(event_id, true, &table.config.database.table),
         Some("id_unsent") => id_taken(event_id, false, &table.config.database.table),
         Some(_) => RowOutcome::Held,

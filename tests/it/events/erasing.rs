@@ -289,6 +289,38 @@ fn a_table_without_secret_events_is_never_searched_for_them() {
     assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
 }
 
+#[test]
+fn a_source_row_that_is_pending_again_after_the_erasing_is_stuck_until_it_has_a_new_id() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.sql(
+        r#"create table app (id text primary key, body text, sent bool default false);
+           insert into app values ('e1', '"token"')"#,
+    );
+    let headers = format!("{MARK}::jsonb");
+    world.configure(&format!(
+        r#"[[source]]
+           table = "app"
+           pending = "not sent"
+           done = "sent = true"
+           event_id = "id"
+           event_type = "'{queue}'"
+           payload = "body"
+           headers = {headers:?}"#
+    ));
+    world.once(&[], 0);
+    assert_eq!(kept(&mut world), [""; 0]);
+
+    world.sql("update app set sent = false");
+    let log = world.once(&[], 75).stderr;
+    assert!(log.contains("has been erased") && !log.contains("token"), "{log}");
+    assert_eq!(world.broker.queue_len(&queue), 1);
+
+    world.sql("update app set id = 'e2'");
+    world.once(&[], 0);
+    assert_eq!((world.broker.queue_len(&queue), kept(&mut world)), (2, vec![]));
+}
+
 mod slow {
     use super::*;
 
