@@ -1,5 +1,11 @@
 -- These statements look up the table's columns, indexes and functions in the catalog.
 
+-- part: has_had_entries
+-- True if the B-tree `index` has ever had an entry, because until then it has one page. For a role that may not ask
+-- for a size, the code replaces this part with `true`. A CASE would not do, because the server checks the privilege for
+-- each function of a statement.
+pg_relation_size(index) > current_setting('block_size')::integer
+
 -- name: columns
 -- Describes each column of the table, and returns no rows if the table does not exist. A domain counts as its base
 -- type.
@@ -59,8 +65,8 @@ select
         from pg_index, pg_get_indexdef(indexrelid) as sql
         where indrelid = attrelid and indisvalid and indpred is not null
     ), false) as has_due_indexes,
-    -- This is null without the index of secret events, and otherwise says whether that index has ever had an entry. Until
-    -- then a B-tree has one page. So a relay learns of secret events without a statement of its own.
+    -- This is null without the index of secret events, and otherwise says whether that index has ever had an entry.
+    -- So a relay learns of secret events without a statement of its own.
     case when attname = 'headers' then (
         with recursive part (index, is_history) as (
             select indexrelid, false
@@ -80,7 +86,7 @@ select
         -- written elsewhere.
         select bool_or(case
             when is_history then (select relpages > 1 from pg_class where pg_class.oid = index)
-            else pg_relation_size(index) > current_setting('block_size')::integer
+            else {has_had_entries}
         end)
         from part
     ) end as has_had_secrets,

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use postgres::error::SqlState;
 use postgres::{Client, Row};
 
 use super::{QueryResult, no_outbox};
@@ -194,7 +195,18 @@ impl TableDefinition {
     /// type.
     pub(crate) fn read(client: &mut Client, begin: &str, table: &TableName) -> Result<Self> {
         let columns = within_limits(client, begin, "reading the table's columns", |client| {
-            let rows = client.rows(sql::table::COLUMNS, values![table = quoted_table(table)])?;
+            let read = |client: &mut Client, statement: &str| {
+                client.rows(statement, values![table = quoted_table(table)])
+            };
+            let rows = match read(client, &sql::with_parts(sql::table::COLUMNS)) {
+                // The role may lack pg_relation_size. It must then assume that the table has secret events.
+                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+                    client.batch_execute("rollback")?;
+                    client.batch_execute(begin)?;
+                    read(client, &sql::render(sql::table::COLUMNS, &[("has_had_entries", "true")]))?
+                }
+                rows => rows?,
+            };
             rows.iter().map(Column::read).collect()
         })?;
         let definition = Self { table: table.clone(), columns };

@@ -290,6 +290,24 @@ fn a_table_without_secret_events_is_never_searched_for_them() {
 }
 
 #[test]
+fn a_role_that_may_not_ask_for_sizes_publishes_and_erases() {
+    let mut world = routed(World::new());
+    let relay = world.create_role(USUAL);
+    world.sql(
+        "revoke execute on function pg_relation_size(regclass), pg_relation_size(regclass, text) from public",
+    );
+    write(&mut world, "plain", "WAITING", "null", "null");
+    let once = run_as(&world, &relay.url, &["once"]);
+    assert!(once.code == Some(0) && !once.stderr.contains("secret"), "{once:?}");
+    assert_eq!(world.published(), 1);
+
+    world.sql(&format!("grant update (payload, headers) on event_outbox to {}", relay.name));
+    write(&mut world, "by stage 1", "PUBLISHED", MARK, "null");
+    assert_eq!(run_as(&world, &relay.url, &["once"]).code, Some(0));
+    assert_eq!(kept(&mut world), ["plain"]);
+}
+
+#[test]
 fn a_source_row_that_is_pending_again_after_the_erasing_is_stuck_until_it_has_a_new_id() {
     let mut world = World::new();
     let queue = world.queue();
