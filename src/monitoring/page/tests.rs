@@ -46,6 +46,7 @@ fn figures_of(settings: &Settings) -> Figures {
     let facts = AlertFacts { dead: 1, due: waited(400), refused: waited(1500), ..AlertFacts::default() };
     Figures {
         alerts: alerts_of(&facts, settings),
+        erased_heads: Default::default(),
         at: SystemTime::now(),
         looked: Instant::now(),
         sources: vec![crate::source::Survey { name: EVIL.into(), ..Default::default() }],

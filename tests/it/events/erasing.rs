@@ -149,7 +149,7 @@ fn no_value_of_a_json_column_fails_an_insert_or_the_erasing() {
 #[test]
 fn a_partitioned_table_is_erased_whoever_finished_the_event() {
     let mut world = routed(World::on(Servers::shared().database(), Servers::shared().amqp_url()));
-    world.sql(&layout());
+    world.sql(layout());
     world.sql("alter table event_outbox add headers jsonb");
     write(&mut world, "before init", "WAITING", MARK, "null");
     world.sql("update event_outbox set status = 'PUBLISHED', published_at = now()");
