@@ -59,6 +59,7 @@ select
     case when attname = 'id' then pg_get_partkeydef(attrelid) end as partition_key,
     -- A ctid has the column number -1.
     coalesce(has_column_privilege(attrelid, -1::int2, 'select'), false) as may_read_ctid,
+    coalesce(has_column_privilege(attrelid, attnum, 'select'), false) as is_readable,
     attname = 'available_at' and coalesce((
         select bool_or(sql like '% btree (%fail_count%last_retried_at%END), available_at, id) WHERE %''WAITING''%''FAILED''%')
             and bool_or(sql like '% btree (expired_at) WHERE %available_at%''WAITING''%''FAILED''%')

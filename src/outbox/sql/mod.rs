@@ -69,6 +69,7 @@ pub(crate) struct Capabilities {
     /// True if the table has the indexes that `sql/scheduled.sql` needs.
     pub(super) has_due_indexes: bool,
     pub(super) secret_index: SecretIndex,
+    pub(super) may_read_headers: bool,
     /// The largest rounding error of a time in `created_at`, such as half a second for `timestamp(0)`.
     pub(super) created_at_rounding: Duration,
     /// The largest rounding error of a time in `last_retried_at`.
@@ -116,6 +117,7 @@ impl Default for Capabilities {
             changed_history: ChangedRows::Id,
             has_due_indexes: false,
             secret_index: SecretIndex::Missing,
+            may_read_headers: true,
             created_at_rounding: Duration::ZERO,
             last_retried_at_rounding: Duration::ZERO,
         }
@@ -168,7 +170,12 @@ impl Statements {
         let text = text
             .replace("{changed_rows ", self.capabilities.changed_rows.part())
             .replace("{changed_history ", self.capabilities.changed_history.part());
-        render(&with_parts(&text), &values)
+        let mut text = with_parts(&text);
+        if !self.capabilities.may_read_headers {
+            // Such a role must work without a new grant. The relay still sends no erased event.
+            text = text.replace(&with_parts("{is_erased}"), "false");
+        }
+        render(&text, &values)
     }
 }
 

@@ -103,6 +103,7 @@ pub(super) struct Column {
     partition_key: Option<String>,
     /// This is true if the role may read the table's ctid, which a grant on single columns does not allow.
     may_read_ctid: bool,
+    is_readable: bool,
     /// This is true if the column is `available_at` and the table has the indexes that let a poll skip scheduled
     /// events.
     has_due_indexes: bool,
@@ -119,7 +120,7 @@ impl Column {
         Ok(from_row!(row => Self {
             name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
             is_first_in_index, is_later_in_index, partition_key, may_read_ctid, has_due_indexes, default, unlisted,
-            has_had_secrets, precision; length
+            has_had_secrets, is_readable, precision; length
         }))
     }
 
@@ -261,6 +262,7 @@ impl TableDefinition {
             changed_rows: id.map_or(ChangedRows::Id, Column::changed_rows),
             changed_history: id.map_or(ChangedRows::Id, Column::changed_history),
             has_due_indexes,
+            may_read_headers: self.column("headers").is_none_or(|column| column.is_readable),
             secret_index: match self.column("headers").and_then(|column| column.has_had_secrets) {
                 None => SecretIndex::Missing,
                 Some(false) => SecretIndex::Unused,

@@ -38,6 +38,27 @@ fn ids(world: &mut World, condition: &str) -> Vec<i64> {
     world.client.query(&sql, &[]).unwrap().iter().map(|row| row.get(0)).collect()
 }
 
+#[test]
+fn a_role_that_may_not_read_the_headers_needs_no_further_grant() {
+    let mut world = World::new();
+    let id = world.insert_with("t", "{}", "status", "'DEAD'");
+    let role = world.create_role(
+        "select (id, event_id, event_type, ordering_key, status, exchange, routing_key, fail_count, last_error,
+            created_at, available_at, expired_at, last_retried_at, published_at),
+        update (status, fail_count, last_error, available_at, expired_at, last_retried_at, published_at)",
+    );
+    for (command, code, words) in [
+        (&["status"][..], 0, "1 DEAD t"),
+        (&["alerts"], 75, "1 dead event"),
+        (&["retry", "--status", "dead"], 0, "retried 1 event"),
+        (&["alerts"], 0, ""),
+    ] {
+        let output = world.outboxd(&[command, &["--database-url", &role.url]].concat());
+        assert!(output.code == Some(code) && output.stdout.contains(words), "{command:?}: {output:?}");
+    }
+    assert_eq!(world.row(id).status, "FAILED");
+}
+
 /// Asks every command that changes nothing, and the library, about all events. Returns what they have said.
 fn everything_shown(world: &mut World, queue: &str) -> String {
     let rows = ids(world, "true");
