@@ -45,10 +45,13 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
 }
 
 /// Returns the findings about the broker, and records in each route's `there` whether its destination exists.
-/// `routes` is `None` if the routes are not known.
-pub(super) fn check(settings: &Settings, routes: Option<&mut Vec<Routed>>, has_table: bool) -> Vec<Finding> {
-    let knows_routes = routes.is_some();
-    let routes = routes.map_or(&mut [][..], Vec::as_mut_slice);
+/// `knows_routes` is false if `routes` may not be those of the relay.
+pub(super) fn check(
+    settings: &Settings,
+    routes: &mut [Routed],
+    knows_routes: bool,
+    has_table: bool,
+) -> Vec<Finding> {
     let url = settings.amqp_url.expose();
     let began = Instant::now();
     // The survey opens a channel for every worker, so that it fails if the broker's channel limit is too low.

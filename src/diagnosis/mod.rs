@@ -116,7 +116,9 @@ pub(crate) fn check(subject: &Subject) -> Report {
         routes = routing::destinations(settings, kinds);
     }
     if *has_broker {
-        findings.extend(broker::check(settings, subject.has_routing.then_some(&mut routes), kinds.is_some()));
+        let knows_routes =
+            subject.has_routing && other_routes.as_ref().is_none_or(|other| !other.are_unknown);
+        findings.extend(broker::check(settings, &mut routes, knows_routes, kinds.is_some()));
     }
     let of_routes: Vec<_> = routes.iter().filter_map(Routed::finding).collect();
     match other_routes {
