@@ -168,7 +168,7 @@ mod slow {
     }
 
     #[test]
-    fn a_corrupt_payload_or_header_makes_its_row_dead_and_blocks_only_its_key() {
+    fn a_corrupt_payload_or_header_blocks_only_its_key_until_it_is_overwritten() {
         let mut world = World::new();
         let queue = world.queue();
         let long = "(select string_agg(md5(n::text), '') from generate_series(1, 500) as n)";
@@ -184,13 +184,20 @@ mod slow {
         let preview = world.once(&["--dry-run"], 0);
         assert!(preview.stdout.contains("cannot be read"), "{preview:?}");
         let output = world.once(&[], 75);
-        assert_eq!(ended(&mut world), bad, "{output:?}");
+        assert_eq!(ended(&mut world), [bad[0]], "{output:?}");
+        // The index of secret events reads the headers at each update, so that row cannot even become DEAD.
+        assert!(output.stderr.contains("overwrite that value, or delete the row"), "{output:?}");
         assert!(followers.iter().all(|id| world.row(*id).status == "WAITING"));
         assert_eq!(world.arrivals(&queue).len() as i64, GOOD + 2);
 
         world.client.execute("update event_outbox set payload = '{}' where id = $1", &[&bad[0]]).unwrap();
         assert_eq!(world.outboxd(&["retry", "--id", &format!("row:{}", bad[0])]).code, Some(0));
+        world.client.execute("update event_outbox set headers = '{}' where id = $1", &[&bad[1]]).unwrap();
         world.once(&[], 0);
-        assert_eq!(world.arrivals(&queue), [bad[0], followers[0]].map(|id| world.row(id).event_id));
+        let arrivals = world.arrivals(&queue);
+        for ids in bad.into_iter().zip(followers).map(<[i64; 2]>::from) {
+            let expected = ids.map(|id| world.row(id).event_id);
+            assert!(arrivals.iter().filter(|id| expected.contains(id)).eq(&expected), "{arrivals:?}");
+        }
     }
 }

@@ -62,8 +62,8 @@ fn commands_without_settings_use_the_packaged_files_and_name_them() {
     let alerts = ends(&etc, 0, &["alerts"], &[]);
     assert_eq!(alerts.stdout + &alerts.stderr, "", "cron mails every line");
 
-    // A demand for TLS names no other database, so it only gets a warning.
-    assert!(ends(&etc, 0, &["list"], &[("PGREQUIRESSL", "1")]).stderr.contains("PGREQUIRESSL is set"));
+    // A demand for TLS names no other database, so it applies to the package's URL.
+    assert!(ends(&etc, 78, &["list"], &[("PGREQUIRESSL", "1")]).stderr.contains("does not support TLS"));
 
     // An instance of the template unit has its own configuration file and its own credentials.
     etc.write("outboxd/shop.toml", "table = 'packaged'");
