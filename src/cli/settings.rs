@@ -183,7 +183,7 @@ impl Gathered {
         let path = home_root_in_use(&settings.database)?;
         Some(Finding::warning(
             "configuration",
-            format!("this command trusts the CAs in {path}, but the systemd service cannot see that file"),
+            format!("this command trusts the CAs in {path}, which a systemd service cannot see"),
             "copy the file to /etc/ssl, and name the copy in the database's URL with sslrootcert=PATH",
         ))
     }

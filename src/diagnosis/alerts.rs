@@ -90,8 +90,8 @@ pub(crate) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableN
 /// Returns the warning that all of a `database` or `server` is read-only by default. `scope` is one of those two words.
 pub(super) fn read_only(scope: &str) -> Finding {
     let text = format!(
-        "the {scope} is read-only by default (default_transaction_read_only), so the relay sends nothing, and the \
-         application may be writing its events elsewhere"
+        "the {scope} is read-only by default (default_transaction_read_only), so a relay sends nothing unless its \
+         role overrides that, and the application may be writing its events elsewhere"
     );
     let remedy = "if the database has moved, give the relay and this command its new URL; otherwise reset \
         that parameter";
