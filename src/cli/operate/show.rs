@@ -102,7 +102,8 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatch
         _ => None,
     };
 
-    let erased = outbox.erased_among(shown.standing.dead_row())?;
+    // The answer only chooses the advice, so damaged headers must not fail the command.
+    let erased = outbox.erased_among(shown.standing.dead_row()).unwrap_or_default();
     let mut why = shown.standing.explanation_beside(Some(outbox.table()), &erased);
     if let Some(id) = retryable_backoff(&shown) {
         let retry = shell::outboxd("retry", outbox.table()).flag("--id", shell::row(id));

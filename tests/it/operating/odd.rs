@@ -157,7 +157,15 @@ mod slow {
         let toast: String = world.client.query_one(sql, &[]).unwrap().get(0);
         let sql = format!("select heap_force_kill('{toast}', array(select ctid from {toast}))");
         world.sql(&sql);
+
+        // The index of secret events reads the headers at each update, so the last row can only be shown or deleted.
+        let last = format!("row:{}", columns.len());
+        assert!(says(&world, &["show", &last, "--payload"]).contains("cannot be read: "));
+        assert_eq!(json(&world, &["status"])["counts"]["DEAD"], columns.len());
+        assert_eq!(leaves_json(&world, &["skip", &last])["changed"], 0);
+        assert_eq!(changed(&world, &format!("purge --id {last} --status dead --older-than 0s")), 1);
+
         // The row with the damaged key cannot be retried: that key would have to go into an index.
-        all_commands_cope(&mut world, &columns, "damaged", 7);
+        all_commands_cope(&mut world, &TEXTS[1..], "damaged", 6);
     }
 }
