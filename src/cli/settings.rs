@@ -617,7 +617,7 @@ mod tests {
             let environment =
                 Vec::from_iter(variables.iter().map(|(name, value)| (name.into(), value.into())));
             let mut gathered = collect(etc.0.path(), &command, &matches, &environment);
-            let (name, value) = ("~/.postgresql/root.crt".into(), "/root/.postgresql/root.crt".into());
+            let (name, value) = ("~/.postgresql/root.crt".into(), "/home/app/.postgresql/root.crt".into());
             gathered.input.given.push(Given { name, value, origin: Origin::Environment });
             gathered.input.for_relay().unwrap();
             gathered.home_root_warning().is_some()
