@@ -171,8 +171,8 @@ impl Statements {
             .replace("{changed_rows ", self.capabilities.changed_rows.part())
             .replace("{changed_history ", self.capabilities.changed_history.part());
         let mut text = with_parts(&text);
-        if !self.capabilities.may_read_headers {
-            // Such a role must work without a new grant. The relay still sends no erased event.
+        if !self.capabilities.may_read_headers && self.capabilities.secret_index != SecretIndex::Used {
+            // A role must need no grant on `headers` as long as the table has had no secret event.
             text = text.replace(&with_parts("{is_erased}"), "false");
         }
         render(&text, &values)

@@ -39,7 +39,7 @@ fn ids(world: &mut World, condition: &str) -> Vec<i64> {
 }
 
 #[test]
-fn a_role_that_may_not_read_the_headers_needs_no_further_grant() {
+fn a_role_that_may_not_read_the_headers_needs_that_grant_only_beside_secret_events() {
     let mut world = World::new();
     let id = world.insert_with("t", "{}", "status", "'DEAD'");
     let role = world.create_role(
@@ -57,6 +57,14 @@ fn a_role_that_may_not_read_the_headers_needs_no_further_grant() {
         assert!(output.code == Some(code) && output.stdout.contains(words), "{command:?}: {output:?}");
     }
     assert_eq!(world.row(id).status, "FAILED");
+
+    // A blind retry would make the erased event DEAD, and so block its key.
+    append(&mut world, "t", "");
+    let erased = insert_erased(&mut world, "t", "PUBLISHED");
+    let row = format!("row:{erased}");
+    let retry = ["retry", &row, "--status", "published", "--no-deadline", "--database-url", &role.url];
+    assert_eq!(world.outboxd(&retry).code, Some(77));
+    assert_eq!(world.row(erased).status, "PUBLISHED");
 }
 
 /// Asks every command that changes nothing, and the library, about all events. Returns what they have said.
