@@ -1,5 +1,6 @@
 //! Holds code that is compiled only for tests and fuzz targets.
 
+#[cfg(any(test, fuzzing))]
 pub mod properties;
 #[cfg(test)]
 pub(crate) mod remedies;
