@@ -26,7 +26,7 @@ use std::time::Duration;
 use crate::route::{Destination, Route};
 
 #[doc(inline)]
-pub use crate::route::Unroutable;
+pub use crate::route::{Pattern, Unroutable};
 #[doc(hidden)]
 pub use libpq::Fallback;
 pub(crate) use libpq::{DEMANDING_VARIABLES, suggests_own_database};
