@@ -10,7 +10,8 @@ use clap::Command;
 use clap_complete::Shell;
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, italic, roman};
-use outboxd::config::{ROUTE_KEYS, SETTINGS};
+use outboxd::cli::ROUTE_KEYS;
+use outboxd::config::SETTINGS;
 
 const SOURCE: &str = concat!("outboxd ", env!("CARGO_PKG_VERSION"));
 

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use outboxd::config::{ROUTE_KEYS, SETTINGS};
+use outboxd::cli::ROUTE_KEYS;
+use outboxd::config::SETTINGS;
 
 /// A file under `src`, without its tests.
 struct Source {

@@ -60,14 +60,14 @@ fn listening(world: &World) -> Rounds {
 }
 
 fn nudged(world: &World) -> Rounds {
-    let relay = Relay::start(world.config.clone()).unwrap();
+    let relay = Relay::with(world.settings.clone()).spawn().unwrap();
     let delays = delays(world, |_| relay.nudge());
     assert!(matches!(relay.stop(SOON), Stopped::Ended(_)));
     delays
 }
 
 fn stage1(world: &World) -> Rounds {
-    let stage1 = Stage1::start(world.config.clone()).unwrap();
+    let stage1 = Stage1::start_with(world.settings.clone()).unwrap();
     delays(world, |event_id| assert_eq!(stage1.publish_now(&[event_id], SOON), [Answer::Published]))
 }
 

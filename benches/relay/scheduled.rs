@@ -60,8 +60,8 @@ pub fn measure(world: &World) -> Vec<Table> {
         world.fill(&events);
         let size = world.number("pg_relation_size('event_outbox') / current_setting('block_size')::int");
         let (once, _) = world.pages_read(|| world.once(&["--max-duration", "30s"], 0));
-        let (first, _) = world.pages_read(|| polls_ms(Relay::new(world.config.clone()), 0));
-        let (all, ms) = world.pages_read(|| polls_ms(Relay::new(world.config.clone()), POLLS));
+        let (first, _) = world.pages_read(|| polls_ms(Relay::with(world.settings.clone()), 0));
+        let (all, ms) = world.pages_read(|| polls_ms(Relay::with(world.settings.clone()), POLLS));
         let poll = (all - first) / POLLS as f64;
         let percent = poll.max(once) * 100.0 / size;
         let [size, poll, once] = [size, poll, once].map(|pages| count(pages.round() as usize));

@@ -78,7 +78,8 @@ fn tenants(world: &World) -> Table {
         &["tenants", "a poll, ms", "over that of one"],
     );
     let [one, all] = ["tenant_0.messages", "tenant_*.messages"].map(|pattern| {
-        let settings = world.config.clone().builder().toml(&source(pattern)).unwrap().build().unwrap();
+        let builder = crate::world::builder(&world.database.url, world.servers.amqp_url());
+        let settings = builder.toml(&source(pattern)).unwrap().build().unwrap();
         polls_ms(Relay::with(settings), POLLS)
     });
     let ratio = all.median() / one.median();

@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use outboxd::config::Config;
+use outboxd::Settings;
+use outboxd::config::Builder;
 use sha2::{Digest, Sha256};
 
 use crate::harness::{AmqpValue, Cluster, Database, Direction, Postgres, Proc, Proxy, Servers, wait_until};
@@ -85,7 +86,7 @@ pub struct World<'a> {
     pub postgres: &'a Postgres,
     pub database: Database,
     /// For the library, with a `min_age` of zero.
-    pub config: Config,
+    pub settings: Settings,
 }
 
 impl<'a> World<'a> {
@@ -97,10 +98,9 @@ impl<'a> World<'a> {
     pub fn on(servers: &'a Servers, postgres: &'a Postgres) -> Self {
         // Dropped with its group, so that autovacuum does not work on it during the next one.
         let database = Cluster::new(postgres.url("postgres"), false).database();
-        let mut config = Config::new(&database.url, servers.amqp_url()).unwrap();
-        config.claim.min_age = Duration::ZERO;
-        outboxd::outbox::init(&config.database).unwrap();
-        let world = Self { servers, postgres, database, config };
+        let settings = builder(&database.url, servers.amqp_url()).build().unwrap();
+        outboxd::outbox::init_with(&settings).unwrap();
+        let world = Self { servers, postgres, database, settings };
         world.new_queue("classic");
         world
     }
@@ -169,7 +169,7 @@ impl<'a> World<'a> {
     pub fn notify(&self, on: bool) {
         self.execute("drop function if exists event_outbox_notify cascade");
         if on {
-            outboxd::outbox::init_notify(&self.config.database).unwrap();
+            outboxd::outbox::init_notify_with(&self.settings).unwrap();
         }
     }
 
@@ -242,4 +242,9 @@ pub fn write_file(name: &str, text: &str) -> PathBuf {
     std::fs::create_dir_all(&folder).unwrap();
     std::fs::write(folder.join(name), text).unwrap();
     folder.join(name)
+}
+
+/// Begins the settings of a relay that runs inside the benchmark's process.
+pub fn builder(database_url: &str, amqp_url: &str) -> Builder {
+    Settings::builder(database_url, amqp_url).min_age(Duration::ZERO)
 }

@@ -95,6 +95,11 @@ pub fn run_in_shell(line: &str, environment: &[(&str, &str)]) -> Output {
     start_shell("/bin/sh", &["-c", line], environment).wait(DEADLINE)
 }
 
+/// Quotes a text, so that a shell reads it as one word.
+pub fn shell_word(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// Makes an empty outbox.
 pub fn init(database_url: &str) {
     let made = outboxd_on(database_url, &["init"]);

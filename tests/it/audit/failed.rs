@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::shop::{AUDIT, REPLAY, Shop};
 use crate::harness::wait_until;
-use crate::world::{DEADLINE, temp_path};
+use crate::world::{DEADLINE, shell_word, temp_path};
 
 /// Expects the command to print a JSON error with these words, and a replay to reject that output.
 fn assert_refused(shop: &Shop, line: &str, code: i32, words: &str) {
@@ -65,7 +65,7 @@ fn replay_sends_nothing_from_an_audit_that_failed_after_printing_some_events() {
     let reader = r#"{ read -rN 100 start; printf %s "$start"; echo begun >&2; cat gate -; } > saved"#;
     let line = format!(
         "cd {}; mkfifo gate; set -o pipefail; {AUDIT} --json | {reader}",
-        outboxd::shell::word(folder.path().to_str().unwrap())
+        shell_word(folder.path().to_str().unwrap())
     );
     let mut audit = shop.start(&line);
     audit.wait_for_line("begun", DEADLINE);

@@ -23,6 +23,19 @@ fn fan_out(shop: &Shop) -> (String, String) {
 }
 
 #[test]
+fn replay_limits_each_window_to_window_bytes() {
+    let mut shop = Shop::with(5);
+    shop.set("payload = repeat('x', case id when 3 then 5000 else 500 end)");
+    let settings = shop.world.builder().set("window_bytes", "1KiB").build().unwrap();
+    let mut sent = Vec::new();
+    let replayed = Replay::to(&shop.queue).run_with(&settings, |so_far| {
+        sent.push(so_far.sent);
+        true
+    });
+    assert_eq!((replayed.unwrap().is_complete(), sent), (true, vec![2, 3, 5]));
+}
+
+#[test]
 fn events_lost_with_a_deleted_queue_are_found_and_replayed_to_that_queue_only() {
     let mut shop = Shop::new();
     let (exchange, other) = fan_out(&shop);

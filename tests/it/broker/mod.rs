@@ -4,6 +4,7 @@ mod closing;
 mod confirms;
 mod connecting;
 mod declare;
+mod jobs;
 mod late_confirms;
 mod outages;
 mod recovery;

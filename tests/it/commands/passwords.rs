@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{Folder, PASSWORD, ends, no_database};
 use crate::harness::{Proc, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World, database_env};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env, shell_word};
 
 #[test]
 fn a_failed_password_command_is_reported_with_its_stderr_but_never_the_password() {
@@ -37,7 +37,7 @@ fn a_failed_password_command_is_reported_with_its_stderr_but_never_the_password(
 fn with_child(folder: &Folder, then: &str) -> String {
     format!(
         "cd {}; touch stay; while [ -e stay ]; do sleep 0.2; done & echo $! >child; echo {PASSWORD}; {then}",
-        outboxd::shell::word(&folder.path(""))
+        shell_word(&folder.path(""))
     )
 }
 

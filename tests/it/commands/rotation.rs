@@ -74,6 +74,23 @@ fn files_are_read_again(guarded: &mut Guarded) {
     }
 }
 
+fn a_failed_login_names_the_source_of_its_password(guarded: &mut Guarded) {
+    let folder = Folder::new();
+    for (text, words) in [("", "cannot be read now (it is empty)"), (PASSWORD, "expected")] {
+        guarded.rotate("old");
+        let file = folder.write("url", &guarded.url_with("old"));
+        let mut relay = guarded.start(&FAST, &[("DATABASE_URL_FILE", &file)]);
+        guarded.sees_published(&relay);
+        folder.write("url", text);
+        guarded.rotate("new");
+        let line = relay.wait_for_line(words, DEADLINE);
+        assert!(line.contains(&file) && !relay.to_string().contains(PASSWORD), "{relay}");
+    }
+
+    let environment = [("DATABASE_URL", guarded.url.as_str()), ("DATABASE_PASSWORD_COMMAND", "echo old")];
+    guarded.start(&FAST, &environment).wait_for_line("the password from DATABASE_PASSWORD_COMMAND", DEADLINE);
+}
+
 fn the_listener_follows(guarded: &mut Guarded) {
     assert_eq!(guarded.world.outboxd(&["init", "--notify"]).code, Some(0));
     let (folder, url) = (Folder::new(), guarded.url.clone());
@@ -126,11 +143,12 @@ mod slow {
     use crate::harness::manual;
     use crate::world::outboxd_on;
 
-    /// The two cases share one server, because starting it takes longer than they do.
+    /// The cases share one server, because starting it takes longer than they do.
     #[test]
     fn a_running_relay_picks_up_a_rotated_database_password() {
         let mut guarded = Guarded::new("scram-sha-256");
         files_are_read_again(&mut guarded);
+        a_failed_login_names_the_source_of_its_password(&mut guarded);
         the_listener_follows(&mut guarded);
     }
 

@@ -2,15 +2,15 @@
 //! These tests call the library, so they choose the outcomes, and nothing is sent.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use outboxd::outbox::{Claim, Confirmed, Scope, Settled};
 use outboxd::policy::Settlement;
+use outboxd::testing::claims::{self, Claim, Scope};
+use outboxd::testing::settles::{Confirm, Settled, published, settle, settle_late};
 use outboxd::{Outbox, Settings};
 
 use super::refusing::refusals;
 use crate::harness::wait_until;
-use crate::relay::inflow::receipt;
 use crate::world::{DEADLINE, World};
 
 /// With the first retention a confirm marks its row, and with the second it deletes the row.
@@ -24,17 +24,16 @@ fn outbox(url: &str, retention: &str) -> Outbox {
 
 /// Claims all due events, and expects `count` of them.
 fn claim(outbox: &mut Outbox, count: usize) -> Claim {
-    let scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
-    let claimed = outbox.claim(&scope, Duration::ZERO).unwrap().claimed.unwrap();
-    assert_eq!(claimed.events.len(), count);
-    claimed.claim
+    let claim = claims::claim(outbox, &Scope::After(0)).unwrap();
+    assert_eq!(claim.ids.len(), count);
+    claim
 }
 
 /// Returns one outcome of each kind that is written, for the rows 1 to 5.
 fn outcomes() -> Vec<(i64, Settlement)> {
     let reason = || String::from("why");
     vec![
-        (1, Settlement::Published(receipt())),
+        (1, published()),
         (2, Settlement::Failed { fail_count: 1, backoff: Duration::from_secs(1), reason: reason() }),
         (3, Settlement::Dead { fail_count: 1, reason: reason() }),
         (4, Settlement::Expired { reason: reason() }),
@@ -57,7 +56,7 @@ fn contents(world: &mut World, table: &str) -> Vec<String> {
 }
 
 fn rejected(settled: &Settled) -> Vec<i64> {
-    settled.refused.iter().map(|it| it.row).collect()
+    settled.rejected.iter().map(|it| it.row).collect()
 }
 
 /// The three set-ups find their rows in the three ways of `sql/indexes.sql`.
@@ -76,7 +75,7 @@ fn no_outcome_changes_a_finished_row() {
         for retention in RETENTIONS {
             let mut outbox = outbox(&role.url, retention);
             let claim = claim(&mut outbox, 1);
-            assert_eq!(outbox.settle(claim, outcomes()).unwrap().tally.gone, 5);
+            assert_eq!(settle(&mut outbox, claim, outcomes()).unwrap().tally.gone, 5);
             assert_eq!(contents(&mut world, "event_outbox"), before, "{change} {select} {retention}");
         }
     }
@@ -93,7 +92,7 @@ fn no_outcome_changes_a_row_with_the_same_ctid_in_another_partition() {
         let claim = claim(&mut outbox, 5);
         write(&mut world, "child", ids, status);
         let before = contents(&mut world, "child");
-        let settled = outbox.settle(claim, outcomes()).unwrap();
+        let settled = settle(&mut outbox, claim, outcomes()).unwrap();
         assert_eq!((settled.tally.published, settled.tally.expired), (1, 1), "{status}");
         assert_eq!(contents(&mut world, "child"), before);
     }
@@ -108,7 +107,7 @@ fn a_confirm_neither_marks_nor_deletes_an_unsent_row_that_got_its_id_after_the_c
         let mut outbox = outbox(&world.database.url, retention);
         let claim = claim(&mut outbox, 1);
         write(&mut world, "event_outbox", "1, 1", "WAITING");
-        let settled = outbox.settle(claim, vec![(1, Settlement::Published(receipt()))]).unwrap();
+        let settled = settle(&mut outbox, claim, vec![(1, published())]).unwrap();
         assert_eq!((rejected(&settled), world.count("WAITING")), (vec![1], 2), "{retention}");
     }
 }
@@ -125,7 +124,7 @@ fn a_single_outcome_that_a_trigger_undoes_is_reported_as_not_written() {
         let mut outbox = outbox(&world.database.url, "none");
         let claim = claim(&mut outbox, 5);
         let outcome = outcomes().into_iter().filter(|it| it.0 == row).collect();
-        assert_eq!(rejected(&outbox.settle(claim, outcome).unwrap()), [row], "{column}");
+        assert_eq!(rejected(&settle(&mut outbox, claim, outcome).unwrap()), [row], "{column}");
     }
 }
 
@@ -145,7 +144,7 @@ fn after_a_rejected_row_a_settle_leaves_the_rows_that_others_have_changed_or_loc
     world.sql(&refusals(1)[0]);
     let mut outbox = outbox(&world.database.url, "none");
     let claim = claim(&mut outbox, 8);
-    let mut settlements = Vec::from_iter((1..=7).map(|row| (row, Settlement::Published(receipt()))));
+    let mut settlements = Vec::from_iter((1..=7).map(|row| (row, published())));
     settlements.push((8, Settlement::Expired { reason: "why".into() }));
 
     let (mut writer, mut other_relay) = (world.database.connect(), world.database.connect());
@@ -162,11 +161,11 @@ fn after_a_rejected_row_a_settle_leaves_the_rows_that_others_have_changed_or_loc
         wait_until("both sessions wait", DEADLINE, || {
             (world.client.execute(waiting, &[]).unwrap() == 2).then_some(())
         });
-        outbox.settle(claim, settlements).unwrap()
+        settle(&mut outbox, claim, settlements).unwrap()
     });
 
     assert_eq!(rejected(&settled), [1]);
-    assert_eq!(Vec::from_iter(settled.confirmed.iter().map(|it| it.0)), [2, 3, 4, 5, 6]);
+    assert_eq!(settled.pending, [2, 3, 4, 5, 6]);
     let statuses = Vec::from_iter((2..=8).map(|row| world.row(row).status));
     assert_eq!(statuses, ["SKIPPED", "WAITING", "FAILED", "FAILED", "WAITING", "PUBLISHED", "EXPIRED"]);
 }
@@ -176,7 +175,6 @@ fn a_late_confirm_stays_pending_while_another_relay_has_its_row() {
     let mut world = World::new();
     let row = world.insert("t", "{}");
     world.sql("begin; select from event_outbox for no key update");
-    let confirm = Confirmed { row, receipt: receipt(), retried: None, since: Instant::now() };
-    let late = outbox(&world.database.url, "none").settle_late(&[confirm]).unwrap();
-    assert_eq!((late.written, late.refused, late.open), (vec![], vec![], vec![row]));
+    let late = settle_late(&mut outbox(&world.database.url, "none"), &[Confirm::of(row)]).unwrap();
+    assert_eq!((late.written, late.rejected, late.pending), (vec![], vec![], vec![row]));
 }

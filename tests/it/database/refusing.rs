@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use outboxd::outbox::{Outbox, Scope};
+use outboxd::Outbox;
 use outboxd::policy::Settlement;
+use outboxd::testing::claims::{Scope, claim};
+use outboxd::testing::settles::{published, settle};
 
 use crate::database::{EVENTS, goes_on, lines};
 use crate::harness::{unique, wait_until};
-use crate::relay::inflow::receipt;
 use crate::world::{DEADLINE, World};
 
 /// These relays poll often, because the tests wait for many polls. No back-off ends within a test.
@@ -166,19 +167,18 @@ fn an_outcome_counts_as_written_only_if_the_updated_row_shows_it() {
         let trigger = refusals(0)[0].replace("raise exception 'not this one'", keeps);
         world.sql(&trigger.replace("(old.id = 0)", "(true)"));
         let mut outbox = Outbox::with(&world.settings());
-        let scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
-        let claimed = outbox.claim(&scope, Duration::ZERO).unwrap().claimed.unwrap();
+        let claim = claim(&mut outbox, &Scope::After(0)).unwrap();
         let reason = String::from("why");
         let outcomes = [
-            Settlement::Published(receipt()),
+            published(),
             Settlement::Failed { fail_count: 1, backoff: Duration::from_secs(1), reason: reason.clone() },
             Settlement::Dead { fail_count: 1, reason: reason.clone() },
             Settlement::Expired { reason },
             Settlement::Unconfirmed { backoff: None, reason: "unconfirmed x1: no confirm".into() },
         ];
         let settlements = ids.iter().copied().zip(outcomes).collect();
-        let settled = outbox.settle(claimed.claim, settlements).unwrap();
-        let refused: Vec<i64> = settled.refused.iter().map(|it| it.row).collect();
+        let settled = settle(&mut outbox, claim, settlements).unwrap();
+        let refused: Vec<i64> = settled.rejected.iter().map(|it| it.row).collect();
         let expected: Vec<i64> = unwritten.iter().map(|place| ids[*place]).collect();
         assert_eq!(refused, expected, "{keeps}");
         assert_eq!((settled.tally.unwritten, settled.tally.gone), (expected.len() as u64, 0), "{keeps}");

@@ -1,15 +1,14 @@
 //! The limits of a rejected update's effects: on time, on other rows, on the log and on the counts.
 
-use std::time::Duration;
-
-use outboxd::outbox::{Outbox, Scope};
+use outboxd::Outbox;
 use outboxd::policy::Settlement;
 use outboxd::relay::{Relay, Stop};
+use outboxd::testing::claims::{Scope, claim};
+use outboxd::testing::settles::{published, settle};
 
 use super::refusing::refusals;
 use super::{RUN, lines};
 use crate::harness::{unique, wait_until};
-use crate::relay::inflow::receipt;
 use crate::world::{DEADLINE, World};
 
 #[test]
@@ -170,15 +169,14 @@ mod slow {
             refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
         world.sql(&slow.replace("(old.id = 0)", "(true)"));
         let mut outbox = Outbox::with(&world.settings());
-        let scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
-        let claimed = outbox.claim(&scope, Duration::ZERO).unwrap().claimed.unwrap();
+        let claim = claim(&mut outbox, &Scope::After(0)).unwrap();
         let outcome = |id: &i64| {
             let is_unsent = id % 4 == 0;
-            (*id, if is_unsent { Settlement::Released } else { Settlement::Published(receipt()) })
+            (*id, if is_unsent { Settlement::Released } else { published() })
         };
         let settlements: Vec<_> = ids.iter().map(outcome).collect();
-        let settled = outbox.settle(claimed.claim, settlements).unwrap();
-        let refused = settled.refused;
+        let settled = settle(&mut outbox, claim, settlements).unwrap();
+        let refused = settled.rejected;
         assert!(refused.iter().any(|it| !it.alone), "{refused:?}");
         assert!(refused.iter().all(|it| it.row % 4 != 0), "{refused:?}");
         assert_eq!(settled.tally.released as usize, ids.iter().filter(|id| *id % 4 == 0).count());

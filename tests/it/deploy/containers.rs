@@ -10,7 +10,7 @@ use super::alarm;
 use crate::alerts::recipe::uptime_service;
 use crate::harness::{Output, Proc, Servers, manual, wait_until};
 use crate::monitoring::{address, get};
-use crate::world::{DEADLINE, OUTBOXD, World, run_in_shell, start_shell};
+use crate::world::{DEADLINE, OUTBOXD, World, run_in_shell, shell_word, start_shell};
 
 const PAGE: &str = include_str!("../../../docs/containers.md");
 
@@ -156,7 +156,7 @@ fn the_manuals_commands_for_the_table_print_a_migration_and_log_in_as_the_owner(
     fs::write(folder.path().join("owner_url"), format!("{}\n", world.database.url)).unwrap();
     fs::write(folder.path().join("database_url"), "postgres://relay@127.0.0.1:1/app").unwrap();
     let run = |line: &str| {
-        let line = format!("cd {} && {line}", outboxd::shell::word(folder.path().to_str().unwrap()));
+        let line = format!("cd {} && {line}", shell_word(folder.path().to_str().unwrap()));
         let output = run_in_shell(&line, &[("DATABASE_URL_FILE", "database_url")]);
         assert_eq!(output.code, Some(0), "{line}: {output:?}");
         output.stdout

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use outboxd::config::Pattern;
 use outboxd::error::Kind;
 use outboxd::outbox::{Changes, Deadline, Filter, Purge, Reference, Retry, Skip, Status};
-use outboxd::route::Pattern;
 use outboxd::{Outbox, Settings};
 
 use super::{DEAD, EXPIRED, FAILED, PUBLISHED, SKIPPED, WAITING, contents, sending, write};

@@ -1,6 +1,6 @@
 //! The warnings about sessions that hold vacuum back, in `status`, `check`, the log and the metrics.
 
-use outboxd::outbox::SNAPSHOT_TRANSACTIONS;
+use outboxd::testing::SNAPSHOT_TRANSACTIONS;
 use postgres::Client;
 use serde_json::Value;
 

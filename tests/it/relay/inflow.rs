@@ -2,30 +2,15 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Instant;
 
-use outboxd::confirm::{Ledger, Receipt, Verdict};
-use outboxd::outbox::{Confirmed, Outbox};
+use outboxd::Outbox;
+use outboxd::testing::settles::{Confirm, settle_late};
 
 use crate::harness::{unique, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// The number of blocked keys, which is more than a claim reads at once. Each key has due events behind its first.
 const KEYS: i64 = 12_000;
-
-fn confirmed(row: i64) -> Confirmed {
-    Confirmed { row, receipt: receipt(), retried: None, since: Instant::now() }
-}
-
-/// Returns a receipt, as a confirm from the broker produces it.
-pub fn receipt() -> Receipt {
-    let mut ledger = Ledger::default();
-    ledger.sent(());
-    match ledger.ack(1, false).pop() {
-        Some((_, Verdict::Confirmed(receipt))) => receipt,
-        other => panic!("{other:?}"),
-    }
-}
 
 /// A confirm from before an operator's `retry` must not mark the row. The row shows the retry only until the next
 /// attempt.
@@ -50,13 +35,13 @@ fn a_late_confirm_does_not_publish_an_event_after_an_operators_retry_or_a_newer_
         assert_eq!(output.code, Some(0), "{output:?}");
     }
     let mut outbox = Outbox::with(&world.settings());
-    let all: Vec<Confirmed> = ids.iter().copied().map(confirmed).collect();
-    let late = outbox.settle_late(&all).unwrap();
-    assert_eq!((late.written, late.refused, late.open), (vec![tried_before, waiting], vec![], vec![]));
+    let all: Vec<Confirm> = ids.iter().copied().map(Confirm::of).collect();
+    let late = settle_late(&mut outbox, &all).unwrap();
+    assert_eq!((late.written, late.rejected, late.pending), (vec![tried_before, waiting], vec![], vec![]));
     assert_eq!(world.published(), 2);
     // If the row already showed the retry when it was claimed, the confirm belongs to the new attempt and is written.
-    let of_it = Confirmed { retried: world.row(retried).last_error, ..confirmed(retried) };
-    assert_eq!(outbox.settle_late(&[of_it]).unwrap().written, [retried]);
+    let of_it = Confirm { retried: world.row(retried).last_error, ..Confirm::of(retried) };
+    assert_eq!(settle_late(&mut outbox, &[of_it]).unwrap().written, [retried]);
 }
 
 #[test]
@@ -70,11 +55,11 @@ fn a_row_that_rejects_its_late_confirm_does_not_keep_other_rows_from_being_marke
     );
     world.sql(&sql);
     let mut outbox = Outbox::with(&world.settings());
-    let confirmed: Vec<Confirmed> = ids.iter().copied().map(confirmed).collect();
-    let late = outbox.settle_late(&confirmed).unwrap();
-    let [refused] = &late.refused[..] else { panic!("{late:?}") };
+    let confirmed: Vec<Confirm> = ids.iter().copied().map(Confirm::of).collect();
+    let late = settle_late(&mut outbox, &confirmed).unwrap();
+    let [refused] = &late.rejected[..] else { panic!("{late:?}") };
     assert!(refused.row == ids[1] && refused.error.to_string().contains("odd"), "{refused:?}");
-    assert_eq!((late.written, late.open), (vec![ids[0], ids[2]], vec![ids[1]]));
+    assert_eq!((late.written, late.pending), (vec![ids[0], ids[2]], vec![ids[1]]));
     let statuses: Vec<String> = ids.iter().map(|id| world.row(*id).status).collect();
     assert_eq!(statuses, ["PUBLISHED", "WAITING", "PUBLISHED"]);
 }
@@ -94,21 +79,23 @@ fn a_row_whose_update_waits_for_a_lock_delays_other_late_confirms_only_briefly()
              select pg_advisory_lock(7)"
     ));
     let mut outbox = Outbox::with(&world.settings());
-    let all: Vec<Confirmed> = ids.iter().copied().map(confirmed).collect();
+    let all: Vec<Confirm> = ids.iter().copied().map(Confirm::of).collect();
     // On a slow machine this may take more than one call.
     let mut open = all;
     wait_until("all others are written, and it is found", DEADLINE, || {
-        let late = outbox.settle_late(&open).unwrap();
-        open.retain(|it| late.open.contains(&it.row));
-        (open.len() == 1 && late.refused.iter().any(|it| it.row == waits && it.alone)).then_some(())
+        let late = settle_late(&mut outbox, &open).unwrap();
+        open.retain(|it| late.pending.contains(&it.row));
+        (open.len() == 1 && late.rejected.iter().any(|it| it.row == waits && it.alone)).then_some(())
     });
     assert_eq!((world.published(), open[0].row), (MANY - 1, waits));
     world.sql("select pg_advisory_unlock(7)");
-    assert_eq!(outbox.settle_late(&open).unwrap().written, [waits]);
+    assert_eq!(settle_late(&mut outbox, &open).unwrap().written, [waits]);
 }
 
 /// These tests need a large table, or a writer that keeps a core busy.
 mod slow {
+    use std::time::Instant;
+
     use super::*;
 
     #[test]

@@ -4,12 +4,11 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use outboxd::config::{Given, GivenRoute, InEffect, NewRoute, Origin, Secret, Source};
-use outboxd::event::{Headers, NewPayload, Payload};
-use outboxd::message::Message;
+use outboxd::config::{NewRoute, Source};
+use outboxd::event::{Headers, NewPayload};
 use outboxd::outbox::{Reference, Show};
 use outboxd::relay::preview_with;
-use outboxd::{Config, Monitor, NewEvent, Outbox, Relay, Settings, Stage1};
+use outboxd::{Monitor, NewEvent, Outbox, Relay, Settings, Stage1};
 use serde_json::json;
 
 use crate::world::{DEADLINE, World};
@@ -34,24 +33,6 @@ fn events_and_their_parts_hide_the_payload_and_the_headers() {
     assert!(assert_hides(&event("mail.reset")).contains("mail.reset"));
     assert_hides(&NewPayload::from(SECRET));
     assert_hides(&Headers::Json(json!({ "token": SECRET }).to_string()));
-    assert_hides(&Payload::Stored(SECRET.into()));
-}
-
-#[test]
-fn a_message_hides_its_body_and_its_headers() {
-    let message = Message {
-        exchange: "orders".into(),
-        routing_key: String::new(),
-        mandatory: true,
-        content_type: String::new(),
-        message_id: String::new(),
-        event_type: String::new(),
-        timestamp: None,
-        expiration_ms: None,
-        headers: [("token".to_owned(), SECRET.into())].into_iter().collect(),
-        body: SECRET.into(),
-    };
-    assert!(assert_hides(&message).contains("orders"));
 }
 
 #[test]
@@ -70,13 +51,6 @@ fn the_types_of_the_configuration_hide_passwords_and_headers() {
     assert_hides(&(route, source, &builder));
     let settings = builder.build().unwrap();
     assert_hides(&(Outbox::with(&settings), Relay::with(settings.clone()), settings));
-    assert_hides(&(Config::new(&database, &broker).unwrap(), Secret::new(SECRET)));
-
-    let given = |name: &str, value: String| Given { name: name.into(), value, origin: Origin::Code };
-    let url = given("database_url", database);
-    let headers = given("headers", json!({ "token": SECRET }).to_string());
-    let route = GivenRoute { entries: vec![headers], index: 1, origin: Origin::Code };
-    assert_hides(&(InEffect::settings(std::slice::from_ref(&url)), InEffect::route(&route), url, route));
 }
 
 #[test]

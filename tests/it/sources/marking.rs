@@ -1,7 +1,5 @@
 //! A source's row is marked as done if, and only if, its event is appended to the outbox.
 
-use outboxd::policy::RESENT;
-
 use super::{App, says};
 
 /// SQL that decides how a batch is moved. A plain table is moved in one statement, and a table with a rule step by step.
@@ -145,7 +143,7 @@ fn an_event_that_is_sent_again_starts_afresh_counts_towards_the_limit_and_change
     let rows = Vec::from_iter(ids.iter().map(|id| app.row(id.get(0))));
     assert_eq!(
         Vec::from_iter(rows.iter().map(|row| (row.event_id.as_str(), row.last_error.as_deref()))),
-        [("2", Some(RESENT)), ("0", None), ("3", Some(RESENT))]
+        [("2", Some("re-sent by hand")), ("0", None), ("3", Some("re-sent by hand"))]
     );
     assert!(rows.iter().all(|row| row.fail_count == 0 && !row.attempted && !row.backs_off), "{rows:?}");
 }

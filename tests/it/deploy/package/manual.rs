@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use outboxd::config::{ROUTE_KEYS, SETTINGS};
+use outboxd::cli::ROUTE_KEYS;
+use outboxd::config::SETTINGS;
 
 use super::succeeds;
 use crate::world::OUTBOXD;

@@ -1,8 +1,7 @@
 //! The relay handles any row id, and an `event_id` column of any text type.
 
-use std::time::Duration;
-
-use outboxd::outbox::{Left, Outbox, Scope};
+use outboxd::Outbox;
+use outboxd::testing::claims::{Scope, claim};
 
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
@@ -42,10 +41,9 @@ mod slow {
 
             let mut outbox = Outbox::with(&world.settings());
             let asked = Scope::Events(vec![event_id.clone(), "missing".into()]);
-            let look = outbox.claim(&asked, Duration::ZERO).unwrap();
-            let found: Vec<_> = look.claimed.iter().flat_map(|it| &it.events).map(|(it, _)| it.id).collect();
-            assert_eq!((found, &look.left), (vec![id], &vec![("missing".into(), Left::NotFound)]), "{kind}");
-            drop((look, outbox));
+            let claim = claim(&mut outbox, &asked).unwrap();
+            assert_eq!((&claim.ids, &claim.not_found), (&vec![id], &vec!["missing".into()]), "{kind}");
+            drop((claim, outbox));
 
             // PostgreSQL publishes a session's statistics soon after it ends. Two index scans look for the events, and one
             // finds out why the missing event was not claimed.

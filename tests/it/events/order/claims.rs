@@ -3,26 +3,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
-use std::time::Duration;
 
-use outboxd::Settings;
 use outboxd::config::{Builder, OnDead};
-use outboxd::outbox::{Look, Outbox, Scope};
+use outboxd::testing::claims::{self, Claim, Scope};
+use outboxd::{Outbox, Settings};
 use postgres::Client;
 
 use super::{insert_chain, insert_keys, set};
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
-const FROM_THE_START: Scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
+const FROM_THE_START: Scope = Scope::After(0);
 
 /// Returns an `Outbox` for the database at `url`, with `change` applied to its settings.
 fn outbox(url: &str, change: impl FnOnce(Builder) -> Builder) -> Outbox {
     Outbox::with(&change(Settings::builder(url, "amqp://localhost")).build().unwrap())
-}
-
-fn ids(look: &Look) -> Vec<i64> {
-    look.claimed.iter().flat_map(|it| &it.events).map(|(event, _)| event.id).collect()
 }
 
 /// Locks rows as another relay's claim does, until the transaction ends.
@@ -72,10 +67,10 @@ impl Gate {
     }
 
     /// Starts a claim, runs `meanwhile` while the claim is paused, and returns the claim's result.
-    fn claim(&mut self, meanwhile: impl FnOnce(&mut Client, [i64; 2])) -> Look {
+    fn claim(&mut self, meanwhile: impl FnOnce(&mut Client, [i64; 2])) -> Claim {
         let mut outbox = outbox(&self.url, |builder| builder);
         thread::scope(|scope| {
-            let claim = scope.spawn(|| outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap());
+            let claim = scope.spawn(|| claims::claim(&mut outbox, &FROM_THE_START).unwrap());
             let stands = "select count(*) from pg_stat_activity where datname = current_database() \
                  and wait_event = 'PgSleep'";
             let client = &mut self.world.client;
@@ -95,12 +90,12 @@ impl Gate {
 #[test]
 fn a_claim_takes_an_event_whose_predecessor_is_published_during_the_claim() {
     let mut gate = Gate::new();
-    let look = gate.claim(|other, [first, _]| {
+    let claim = gate.claim(|other, [first, _]| {
         set(other, &[first], "status = 'PUBLISHED'");
         other.batch_execute("commit").unwrap();
     });
     let [_, second] = gate.ids;
-    assert_eq!(ids(&look)[0], second, "{look:?}");
+    assert_eq!(claim.ids[0], second, "{claim:?}");
 }
 
 #[test]
@@ -112,28 +107,28 @@ fn a_claim_omits_an_event_whose_predecessor_fails_during_the_claim() {
         "last_error = 'sent, no confirm'",
     ] {
         let mut gate = Gate::new();
-        let look = gate.claim(|other, [first, _]| {
+        let claim = gate.claim(|other, [first, _]| {
             set(other, &[first], change);
             other.batch_execute("commit").unwrap();
         });
         let [_, second] = gate.ids;
-        assert!(!ids(&look).contains(&second), "{change}: {look:?}");
-        assert_eq!(look.barred, ["k"], "{change}");
+        assert!(!claim.ids.contains(&second), "{change}: {claim:?}");
+        assert_eq!(claim.blocked_keys, ["k"], "{change}");
     }
 }
 
 #[test]
 fn a_claim_omits_an_event_if_the_claim_on_its_predecessor_is_rolled_back_meanwhile() {
     let mut gate = Gate::new();
-    let look = gate.claim(|other, _| other.batch_execute("rollback").unwrap());
+    let claim = gate.claim(|other, _| other.batch_execute("rollback").unwrap());
     let [first, second] = gate.ids;
-    assert!(!ids(&look).contains(&second), "{look:?}");
-    drop(look);
+    assert!(!claim.ids.contains(&second), "{claim:?}");
+    drop(claim);
     // PostgreSQL unlocks the rows of a dropped claim only once it notices the closed session.
     let mut outbox = outbox(&gate.world.database.url, |builder| builder);
     let both = wait_until("the rows are free", DEADLINE, || {
-        let look = outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap();
-        (ids(&look).len() == 3).then(|| ids(&look))
+        let claim = claims::claim(&mut outbox, &FROM_THE_START).unwrap();
+        (claim.ids.len() == 3).then_some(claim.ids)
     });
     assert_eq!(both[..2], [first, second]);
 }
@@ -151,9 +146,9 @@ fn a_claim_omits_an_event_whose_predecessor_becomes_unfinished_during_the_claim(
     ] {
         gate.world.sql("update gate set closed = true");
         set(&mut gate.other, &[first], before);
-        let look = gate.claim(|other, [first, _]| set(other, &[first], comes_up));
-        assert!(!ids(&look).contains(&second), "{comes_up}: {look:?}");
-        drop(look);
+        let claim = gate.claim(|other, [first, _]| set(other, &[first], comes_up));
+        assert!(!claim.ids.contains(&second), "{comes_up}: {claim:?}");
+        drop(claim);
         let free = "select from event_outbox where status = 'WAITING' for no key update nowait";
         wait_until("its rows are free", DEADLINE, || gate.world.client.query(free, &[]).ok());
     }
@@ -230,11 +225,10 @@ fn a_claim_takes_the_events_of_each_key_up_to_the_first_that_is_locked_or_not_du
             }
         }
         let mut outbox = outbox(&world.database.url, |builder| builder.on_dead(on_dead));
-        let look = outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap();
+        let claim = claims::claim(&mut outbox, &FROM_THE_START).unwrap();
         let story = || format!("round {round}: {rows:?} {states:?} {keys:?} locked {locked:?} {on_dead:?}");
-        assert_eq!(ids(&look), expected, "{}", story());
-        let chains = look.claimed.iter().flat_map(|it| &it.chains);
-        for chain in chains {
+        assert_eq!(claim.ids, expected, "{}", story());
+        for chain in &claim.chains {
             let mine = rows.iter().zip(&keys).filter(|(id, _)| expected.contains(id));
             let mine: Vec<i64> =
                 mine.filter(|(_, key)| **key == Some(&chain.key)).map(|(id, _)| *id).collect();
@@ -248,7 +242,7 @@ fn a_claim_takes_the_events_of_each_key_up_to_the_first_that_is_locked_or_not_du
             assert_eq!(chain.more, more, "{}: whether {:?} goes on", story(), chain.key);
         }
         taken += expected.len();
-        drop(look);
+        drop(claim);
         other.batch_execute("rollback").unwrap();
     }
     assert!(taken > 250, "{taken}");
@@ -276,13 +270,13 @@ fn concurrent_claims_never_take_events_of_the_same_key() {
     for turn in 0..300 {
         let scope = match dice.below(3) {
             0 => Scope::Keys(vec![format!("k{}", dice.below(7)), format!("k{}", dice.below(7))]),
-            1 => Scope::Walk { after, fresh: after == 0, barred: vec![] },
+            1 => Scope::After(after),
             _ => FROM_THE_START,
         };
-        let look = outboxes[dice.below(3)].claim(&scope, Duration::ZERO).unwrap();
-        after = look.more_after.unwrap_or(0);
+        let claim = claims::claim(&mut outboxes[dice.below(3)], &scope).unwrap();
+        after = claim.more_after.unwrap_or(0);
         let mut ahead: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
-        for id in ids(&look) {
+        for &id in &claim.ids {
             ahead.entry(key_of[&id]).or_default().push(id);
         }
         // Nothing was settled, so only the claim that holds a key's first event may hold any event of that key.
@@ -291,7 +285,7 @@ fn concurrent_claims_never_take_events_of_the_same_key() {
             assert_eq!(ids, mine, "turn {turn}, {scope:?}: {key}");
             assert!(open.insert(key), "turn {turn}, {scope:?}: {key} is in two claims");
         }
-        held.push(look);
+        held.push(claim);
         if open.len() == 7 {
             return;
         }
@@ -310,8 +304,8 @@ fn a_claim_locks_no_event_of_a_key_that_is_held_back() {
     }
     let free = insert_chain(&mut world.client, "t", Some("free"), 2);
     let mut outbox = outbox(&world.database.url, |builder| builder);
-    let look = outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap();
-    assert_eq!(ids(&look), free);
+    let claim = claims::claim(&mut outbox, &FROM_THE_START).unwrap();
+    assert_eq!(claim.ids, free);
     let unlocked = world.client.query("select from event_outbox for no key update skip locked", &[]).unwrap();
     assert_eq!(unlocked.len(), 6);
 }

@@ -3,11 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
-use outboxd::shell::word;
-
 use super::{StopOnDrop, adopt, application, choosing, says};
 use crate::harness::{manual, wait_until};
-use crate::world::{DEADLINE, World, init, run_in_shell};
+use crate::world::{DEADLINE, World, init, run_in_shell, shell_word};
 
 const PAGE: &str = include_str!("../../../../docs/migrating.md");
 
@@ -61,7 +59,7 @@ fn after_a_wrong_first_message_every_row_arrives_rightly_and_only_that_one_also_
     let (mut world, queue) = application(TABLE);
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("outboxd.toml");
-    let mut earlier_lines = format!("set -e; cd {}\n", word(folder.path().to_str().unwrap()));
+    let mut earlier_lines = format!("set -e; cd {}\n", shell_word(folder.path().to_str().unwrap()));
     let mut type_in = |world: &World, lines: &str, code| {
         let output = run_in_shell(&format!("{earlier_lines}{lines}"), &world.env());
         assert_eq!(output.code, Some(code), "{lines}: {output:?}");

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use outboxd::relay::{Answer, Stage1};
+use outboxd::relay::{Answer, Relay, Stage1, Stop};
 
 use crate::harness::{Direction, Proxy, wait_until};
 use crate::world::{DEADLINE, World, temp_path};
@@ -59,4 +59,38 @@ fn after_a_failed_password_renewal_stage_1_keeps_publishing_until_the_old_passwo
         wait_until("the password's end", DEADLINE, || Some(publish()).filter(|it| *it != Answer::Published));
     assert!(matches!(&last, Answer::Left(why) if why.to_lowercase().contains("command")), "{last:?}");
     wait_until("the session is closed", DEADLINE, || (proxy.live() == 0).then_some(()));
+}
+
+/// The password command hangs until the test releases it, which happens after a tick has published.
+#[test]
+fn a_slow_password_command_delays_no_event() {
+    let (mut world, proxy) = counted();
+    let (queue, gate, seen) = (world.queue(), temp_path(), temp_path());
+    let password = url::Url::parse(&world.amqp_url).unwrap().password().unwrap().to_owned();
+    let command = format!(
+        "while [ -e {} ]; do echo waits >>{}; sleep 0.05; done; echo {password}",
+        gate.display(),
+        seen.display()
+    );
+    let builder = world.builder().set("amqp_password_command", command).set("amqp_password_lifetime", "9s");
+    let mut relay = Relay::with(builder.build().unwrap());
+    let mut publish = || {
+        world.insert(&queue, "{}");
+        let tick = relay.tick(&Stop::new());
+        assert!(tick.trouble.is_none() && tick.tally.published == 1, "{tick:?}");
+    };
+    publish();
+    fs::write(&gate, "").unwrap();
+    wait_until("the command hangs", DEADLINE, || {
+        publish();
+        fs::metadata(&seen).ok()
+    });
+    publish();
+    fs::remove_file(&gate).unwrap();
+    wait_until("the successor is open", DEADLINE, || (proxy.live() == 2).then_some(()));
+    wait_until("it takes over", DEADLINE, || {
+        publish();
+        (proxy.live() == 1).then_some(())
+    });
+    assert_eq!(proxy.accepted(), 2);
 }

@@ -1,3 +1,0 @@
-//! These tests start a server of their own, or wait for a password to expire.
-
-mod secrets;
