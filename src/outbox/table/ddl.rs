@@ -6,8 +6,7 @@ use super::protect;
 use crate::outbox::sql::{self, quote_identifier, quoted_table, render, schema, suffixed, without_comments};
 use crate::text::quote_literal;
 
-/// This SQL creates the table, or adds the columns that an existing table lacks. The earlier file `0001` is no longer
-/// applied, because its `event_id` is too short for a UUID.
+/// This SQL creates the table, or adds the columns that an existing table lacks.
 pub(super) const COLUMNS: &str = concat!(schema!("0014_event_outbox"), "\n", schema!("0017_expired_at"));
 pub(super) const VALIDATION: &str = schema!("0007_validation");
 const AUTOVACUUM: &str = schema!("0003_autovacuum");
