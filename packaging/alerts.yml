@@ -207,7 +207,8 @@ groups:
           description: "A table or column is gone, or a privilege. The rows stay pending. See: outboxd check"
 
       # The relay itself allows a row five minutes and two intervals. With cron, set `interval` to the time between two runs.
-      # An older relay has no count of late rows, and is judged by the age of its oldest pending row.
+      # The count of late rows is absent if counting fails, or if one of a source's tables has no column for a row's age.
+      # The age of the oldest pending row then decides.
       - alert: OutboxdSourceLagging
         expr: >-
           outboxd_source_late_rows > 0

@@ -53,6 +53,28 @@ fn the_metrics_count_the_late_rows() {
     assert!(metrics.contains("outboxd_source_late_rows{source=\"mails\"} 1\n"), "{metrics}");
 }
 
+/// `OutboxdSourceLagging` needs the age in this case.
+#[test]
+fn a_source_with_one_table_of_unknown_age_exports_the_oldest_age_but_no_count_of_late_rows() {
+    let mut world = World::new();
+    world.sql(
+        "create schema tenant_a; create schema tenant_b;
+        create table tenant_a.mails (id serial primary key, created_at timestamptz);
+        create table tenant_b.mails (id serial primary key);
+        insert into tenant_a.mails values (1, now() - interval '1 hour'); insert into tenant_b.mails values (1)",
+    );
+    world.configure(
+        "[[source]]\ntable = 'tenant_*.mails'\npending = 'true'\ndone = 'delete'\nevent_type = \"'t'\"\npayload = 'id'",
+    );
+    let broker = world.proxy_broker();
+    broker.refuse(true);
+    let file = temp_path();
+    world.once(&["--metrics-file", file.to_str().unwrap()], 69);
+    let metrics = fs::read_to_string(&file).unwrap();
+    assert!(metrics.contains("\noutboxd_source_oldest_pending_age_seconds{"), "{metrics}");
+    assert!(!metrics.contains("\noutboxd_source_late_rows{"), "{metrics}");
+}
+
 #[test]
 fn the_late_rows_of_a_table_without_a_time_of_writing_are_not_known() {
     let mut world = with_source("not is_sent");
