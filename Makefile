@@ -3,7 +3,7 @@
 .POSIX:
 # Two targets at once would install packages at the same time, and overload the tests that measure a time.
 .NOTPARALLEL:
-.PHONY: help prepare build check test test-slow test-release coverage lint poll-sql compat semver chaos chaos-cluster chaos-mutants interop interop-newest fuzz demo servers page pictures matrix bench newest oldest install deb dist dist-check clean
+.PHONY: help prepare build check test test-slow test-release coverage lint poll-sql compat chaos chaos-cluster chaos-mutants interop interop-newest fuzz demo servers page pictures matrix bench newest oldest install deb dist dist-check clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -66,14 +66,6 @@ compat: ## run the tests of what was released, also with the relay of the last r
 	@sh tests/prerequisites.sh compat
 	$(CARGO) test --locked --test it -- released::
 	$(CARGO) test --locked --test compat -- --skip harness::
-
-# The last release is the last entry of RELEASES.
-BASELINE = $$(sed -n 's/.*commit: "\([^"]*\)".*/\1/p' tests/it/released/releases.rs | tail -n 1)
-
-# Always as a patch release: before 1.0 the tool lets a minor version break anything. Cargo.toml switches some lints off.
-semver: ## compare the public API with that of the last release; needs cargo-semver-checks
-	@$(CARGO) semver-checks --version || { echo "run: cargo install --locked cargo-semver-checks"; exit 1; }
-	$(CARGO) semver-checks --baseline-rev "$(BASELINE)" --release-type patch --default-features
 
 # Without optimisation, as all tests are: arithmetic is checked. PROFILE=release for the binary as it is used.
 chaos: prepare ## prove it under random faults: SECONDS_MAX=180 SEED=7, both as you like

@@ -6,11 +6,11 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 use crate::cargo::{ROOT, SCRATCH, build_example, run, target};
-use crate::releases::RELEASES;
+use crate::releases::LAST_RELEASE;
 
 /// Returns the binary of the last release.
 pub fn last_relay() -> &'static Path {
-    static RELAY: LazyLock<PathBuf> = LazyLock::new(|| relay(RELEASES.last().unwrap().commit));
+    static RELAY: LazyLock<PathBuf> = LazyLock::new(|| relay(LAST_RELEASE.commit));
     &RELAY
 }
 

@@ -27,7 +27,7 @@ use std::thread;
 use harness::Proc;
 use history::last_relay;
 use postgres::Client;
-use releases::table_formats;
+use releases::TABLES;
 use scene::{Scene, works_on_an_original_table_after_init};
 use world::DEADLINE;
 
@@ -85,8 +85,8 @@ fn an_upgrade_beside_a_writer_and_a_running_relay_of_the_last_release_loses_noth
 
 #[test]
 fn the_last_relay_works_on_the_table_of_each_format_after_todays_init() {
-    for release in &table_formats() {
-        Scene { relay: last_relay(), ..Scene::restored(release).after_init() }.opens_whole();
+    for table in TABLES {
+        Scene { relay: last_relay(), ..Scene::restored(table).after_init() }.opens_whole();
     }
 }
 
@@ -110,9 +110,9 @@ fn the_last_init_puts_its_function_back_and_todays_init_upgrades_it_again() {
     assert_eq!(old.world.outboxd(&["init"]).stdout, "table event_outbox has what it lacked\n");
 }
 
-/// These runs show that the frozen messages, dry runs, event ids, reasons and lower bounds are those of the release.
+/// These runs show that the recorded messages, dry runs, event ids, reasons and lower bounds are those of the release.
 #[test]
-fn the_last_relay_gives_the_frozen_results_on_todays_table() {
+fn the_last_relay_gives_the_recorded_results_on_todays_table() {
     let scene = || Scene { relay: last_relay(), ..Scene::empty().after_init() };
     scene().relays_as_configured();
     scene().declares_previews_and_sends();

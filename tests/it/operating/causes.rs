@@ -1,12 +1,12 @@
 //! The filter `--cause`, on the texts that this relay and earlier releases store in `last_error`.
 
 use std::collections::BTreeMap;
-use std::fs;
 
 use outboxd::relay::Reason;
 use serde_json::Value;
 
 use super::{json, listed, says};
+use crate::released::releases::{LAST_ERRORS, stored};
 use crate::world::World;
 
 /// Lets a relay make one event DEAD for each of five reasons, and returns each event's id under its reason. The errors
@@ -66,9 +66,8 @@ fn each_command_takes_only_the_events_with_the_given_cause() {
 fn each_text_of_an_earlier_release_has_exactly_one_cause() {
     let mut world = World::new();
     let mut expected = BTreeMap::new();
-    for release in ["a36dda2", "b2641053", "3017d9f1"] {
-        let path = format!("{}/tests/released/{release}/last-errors.json", env!("CARGO_MANIFEST_DIR"));
-        for row in serde_json::from_str::<Vec<Value>>(&fs::read_to_string(path).unwrap()).unwrap() {
+    for file in LAST_ERRORS {
+        for row in serde_json::from_str::<Vec<Value>>(&stored(file)).unwrap() {
             let [name, last_error] = ["name", "last_error"].map(|field| row[field].as_str().unwrap());
             let sql = "insert into event_outbox (event_id, event_type, payload, last_error)
                 values ($1::text, 't', '{}', $2)";

@@ -1,10 +1,10 @@
-//! The command line may gain flags, fields and metrics, but must keep all that were released.
+//! The command line may gain flags, fields and metrics, and keeps all that `surface.json` lists.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::releases::{frozen, world};
+use super::releases::{snapshot, world};
 use crate::harness::{Output, Proc, wait_until};
 use crate::monitoring::{Response, address, get};
 use crate::world::{DEADLINE, OUTBOXD, World};
@@ -16,10 +16,10 @@ const COMMANDS: [&str; 16] = [
 
 /// Asserts that `found` has every entry in this `part` of `surface.json`.
 fn holds(part: &str, found: &BTreeSet<String>) {
-    let surface: Value = serde_json::from_str(&frozen("surface.json")).unwrap();
+    let surface: Value = serde_json::from_str(&snapshot("surface.json")).unwrap();
     let promised: BTreeSet<String> = serde_json::from_value(surface[part].clone()).unwrap();
     let gone: Vec<_> = promised.difference(found).collect();
-    assert!(promised.len() > 5 && gone.is_empty(), "released, but gone: {gone:#?}");
+    assert!(promised.len() > 5 && gone.is_empty(), "in surface.json, but gone: {gone:#?}");
 }
 
 fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Output {

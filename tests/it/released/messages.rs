@@ -1,15 +1,15 @@
-//! Compares what is in the queues with a frozen `messages.json`, which lists each queue's messages in their order.
+//! Compares what is in the queues with a snapshot `messages.json`, which lists each queue's messages in their order.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::releases::frozen;
+use super::releases::snapshot;
 use crate::harness::{AmqpValue, Message};
 use crate::world::World;
 
 fn queues(file: &str) -> BTreeMap<String, Vec<Map<String, Value>>> {
-    serde_json::from_str(&frozen(file)).unwrap()
+    serde_json::from_str(&snapshot(file)).unwrap()
 }
 
 pub fn declare_queues(world: &World, file: &str) {
@@ -61,6 +61,6 @@ fn header_as_json(value: &AmqpValue) -> Value {
         AmqpValue::LongLongInt(number) => json!(number),
         AmqpValue::Double(number) => json!(number),
         AmqpValue::Boolean(flag) => json!(flag),
-        other => panic!("no frozen message has a header such as {other:?}"),
+        other => panic!("no message of a snapshot has a header such as {other:?}"),
     }
 }

@@ -1,5 +1,5 @@
-//! Released programs, command lines, configuration files and tables keep working. `tests/released` holds the frozen
-//! files of each release.
+//! Documented command lines and configuration files keep working, and stored data opens. `tests/released` holds the
+//! snapshots and the stored data.
 //!
 //! `tests/compat` includes `cargo`, `messages`, `operating`, `releases` and `scene` too, so they hold no tests.
 

@@ -1,4 +1,4 @@
-//! Scenarios that run a relay of any release on what `a36dda2` added for operators: the texts in `last_error`, undoing a
+//! Scenarios that run a relay of any release on the features for operators: the texts in `last_error`, undoing a
 //! skip, the samples of a dry run, and figures that are lower bounds.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::releases::frozen;
+use super::releases::{LAST_ERRORS, snapshot, stored};
 use super::scene::{Scene, assert_has_fields};
 use crate::harness::{AmqpValue, Proc};
 use crate::world::temp_path;
@@ -14,7 +14,7 @@ use crate::world::temp_path;
 /// `status` describes at most this many groups of dead and refused events.
 const GROUPS_MAX: usize = 10;
 
-/// A row of `last-errors.json`: a text in `last_error`, and what the release made of that text.
+/// An entry of a file in `last-errors`: a text in `last_error`, and what the release made of that text.
 #[derive(serde::Deserialize)]
 struct Stored {
     /// The event's id and type.
@@ -31,9 +31,8 @@ struct Stored {
 }
 
 fn stored_rows() -> Vec<Stored> {
-    let read = |file| serde_json::from_str::<Vec<Stored>>(&frozen(file)).unwrap();
-    let files = ["a36dda2/last-errors.json", "b2641053/last-errors.json", "3017d9f1/last-errors.json"];
-    files.into_iter().flat_map(read).collect()
+    let read = |file| serde_json::from_str::<Vec<Stored>>(&stored(file)).unwrap();
+    LAST_ERRORS.into_iter().flat_map(read).collect()
 }
 
 /// Returns the text in the field `name` of each entry of a JSON array.
@@ -51,7 +50,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Expects that `--error` finds each frozen text under the same reasons, and that `status` offers the same
+    /// Expects that `--error` finds each stored text under the same reasons, and that `status` offers the same
     /// command, or one whose `--cause` finds the event.
     pub fn classifies_last_errors(&mut self) {
         let rows = stored_rows();
@@ -81,7 +80,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Expects that each frozen text's event is sent, as a possible duplicate where that is due, and that `retry` undoes
+    /// Expects that each stored text's event is sent, as a possible duplicate where that is due, and that `retry` undoes
     /// a skip. The order and the pace of the messages are not promised.
     pub fn sends_events_with_last_errors(&mut self) {
         let rows = stored_rows();
@@ -115,9 +114,9 @@ impl Scene<'_> {
 
     /// Expects that the dry run shows the newest row of a source that has no pending row.
     pub fn previews_samples(&mut self) {
-        self.world.configure(&frozen("a36dda2/samples/outboxd.toml"));
-        self.world.sql(&frozen("a36dda2/samples/sources.sql"));
-        let dry_run = serde_json::from_str(&frozen("a36dda2/samples/dry-run.json")).unwrap();
+        self.world.configure(&snapshot("samples/outboxd.toml"));
+        self.world.sql(&snapshot("samples/sources.sql"));
+        let dry_run = serde_json::from_str(&snapshot("samples/dry-run.json")).unwrap();
         assert_has_fields(&self.json(&["once", "--dry-run", "--payload"], 0), &dry_run, "the dry run");
     }
 
@@ -130,7 +129,7 @@ impl Scene<'_> {
             let holds = if is_lower_bound { (1..=truth).contains(&figure) } else { figure == truth };
             assert!(holds, "{name} is {figure} of {truth}; marked as a lower bound: {is_lower_bound}");
         };
-        self.world.sql(&frozen("a36dda2/backlog.sql"));
+        self.world.sql(&snapshot("backlog.sql"));
 
         let status = self.json(&["status"], 0);
         for (figure, mark, truth) in [

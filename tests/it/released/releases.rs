@@ -1,56 +1,38 @@
-//! The releases, their frozen files, and servers to try those on.
+//! The last release, the files in `tests/released`, and servers to try those on.
 
 use std::fs;
 
 use crate::harness::{Servers, rabbit, unique};
 use crate::world::World;
 
-pub const FROZEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
-
-/// A release, and the file of its table in `FROZEN`.
+/// A release of outboxd.
 pub struct Release {
     pub commit: &'static str,
     pub version: &'static str,
-    pub table: &'static str,
 }
 
-/// The newest release comes last, and `make semver` takes its commit as the baseline.
-pub const RELEASES: [Release; 21] = [
-    Release { commit: "b8339dc", version: "0.1.0", table: "0.1.0/table-v1.sql" },
-    Release { commit: "ccd660d", version: "0.1.0", table: "ccd660d/table-v2.sql" },
-    Release { commit: "bc84988", version: "0.1.0", table: "bc84988/table-v3.sql" },
-    Release { commit: "0263ad9", version: "0.1.0", table: "bc84988/table-v3.sql" },
-    Release { commit: "a36dda2", version: "0.1.0", table: "bc84988/table-v3.sql" },
-    Release { commit: "b2641053", version: "0.1.5", table: "bc84988/table-v3.sql" },
-    Release { commit: "3017d9f1", version: "0.1.6", table: "bc84988/table-v3.sql" },
-    Release { commit: "e1ad0d77", version: "0.1.7", table: "bc84988/table-v3.sql" },
-    Release { commit: "cb5e2dd0", version: "0.1.8", table: "bc84988/table-v3.sql" },
-    Release { commit: "45875126", version: "0.1.9", table: "bc84988/table-v3.sql" },
-    Release { commit: "92f9413b", version: "0.1.10", table: "bc84988/table-v3.sql" },
-    Release { commit: "b84153d7", version: "0.1.11", table: "bc84988/table-v3.sql" },
-    Release { commit: "40c5fb3f", version: "0.1.12", table: "bc84988/table-v3.sql" },
-    Release { commit: "e3d9cb82", version: "0.1.13", table: "bc84988/table-v3.sql" },
-    Release { commit: "c9005585", version: "0.1.14", table: "bc84988/table-v3.sql" },
-    Release { commit: "be5e385c", version: "0.1.15", table: "bc84988/table-v3.sql" },
-    Release { commit: "93b6eefb", version: "0.1.16", table: "bc84988/table-v3.sql" },
-    Release { commit: "ae49f627", version: "0.1.17", table: "bc84988/table-v3.sql" },
-    Release { commit: "493fe2a8", version: "0.1.18", table: "bc84988/table-v3.sql" },
-    Release { commit: "d4cf04ba", version: "0.1.19", table: "bc84988/table-v3.sql" },
-    Release { commit: "77e90a5b", version: "0.1.20", table: "bc84988/table-v3.sql" },
-];
+/// The release from which users upgrade, and to which they can go back. `make compat` builds its relay.
+pub const LAST_RELEASE: Release = Release { commit: "77e90a5b", version: "0.1.20" };
 
-/// Returns the first release of each table format. A release that keeps the format names the file of the one before it.
-pub fn table_formats() -> Vec<Release> {
-    let mut releases = Vec::from(RELEASES);
-    releases.dedup_by_key(|release| release.table);
-    releases
+/// The stored table of each format, the oldest first.
+pub const TABLES: [&str; 3] = ["tables/table-v1.sql", "tables/table-v2.sql", "tables/table-v3.sql"];
+
+/// The stored files with the texts that releases have written to `last_error`.
+pub const LAST_ERRORS: [&str; 3] = ["last-errors/1.json", "last-errors/2.json", "last-errors/3.json"];
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
+
+/// Reads a file with data that a release has stored.
+pub fn stored(file: &str) -> String {
+    fs::read_to_string(format!("{FOLDER}/stored/{file}")).unwrap()
 }
 
-pub fn frozen(file: &str) -> String {
-    fs::read_to_string(format!("{FROZEN}/{file}")).unwrap()
+/// Reads a snapshot of documented behaviour.
+pub fn snapshot(file: &str) -> String {
+    fs::read_to_string(format!("{FOLDER}/snapshots/{file}")).unwrap()
 }
 
-/// Returns an empty database and a new virtual host, because the frozen files use fixed queue names.
+/// Returns an empty database and a new virtual host, because these files use fixed queue names.
 pub fn world() -> World {
     let rabbit = rabbit();
     let place = unique("released");
@@ -61,12 +43,7 @@ pub fn world() -> World {
 
 /// Otherwise `--version` and the metrics would not tell two releases apart, and apt would see no upgrade.
 #[test]
-fn the_version_differs_from_that_of_every_frozen_release() {
-    for Release { commit, version, .. } in RELEASES {
-        assert_ne!(
-            env!("CARGO_PKG_VERSION"),
-            version,
-            "raise the version in Cargo.toml: {commit} has it too"
-        );
-    }
+fn the_version_differs_from_that_of_the_last_release() {
+    let Release { commit, version } = LAST_RELEASE;
+    assert_ne!(env!("CARGO_PKG_VERSION"), version, "raise the version in Cargo.toml: {commit} has it too");
 }

@@ -1,18 +1,18 @@
-//! The second release added the JSON of `audit`, `replay` and `config`, and the checkpoints of interrupted replays.
+//! `audit`, `replay` and `config` keep their JSON, and a replay resumes at a stored checkpoint.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
 use super::command_line::fields;
-use super::releases::{frozen, world};
+use super::releases::{snapshot, stored, world};
 use crate::audit::shop::named;
 use crate::world::{World, run_in_shell};
 
 fn restored() -> World {
     let world = world();
-    for file in ["ccd660d/table-v2.sql", "ccd660d/replays.sql"] {
-        world.database.connect().batch_execute(&frozen(file)).unwrap();
+    for file in ["tables/table-v2.sql", "replays.sql"] {
+        world.database.connect().batch_execute(&stored(file)).unwrap();
     }
     world
 }
@@ -34,7 +34,7 @@ fn audit_replay_and_config_keep_their_fields_and_exit_codes() {
     }
     let world = restored();
     world.broker.declare_queue("replayed", &[]);
-    for recorded in serde_json::from_str::<Vec<Recorded>>(&frozen("ccd660d/fields.json")).unwrap() {
+    for recorded in serde_json::from_str::<Vec<Recorded>>(&snapshot("fields.json")).unwrap() {
         let mut found = BTreeSet::new();
         fields(&json(&world, &recorded.command, recorded.exit), "", &mut found);
         let gone: Vec<_> = recorded.fields.difference(&found).collect();

@@ -1,5 +1,5 @@
-//! Scenarios that run a relay of any release on a frozen table, on the original table of nine columns, or with a frozen
-//! configuration.
+//! Scenarios that run a relay of any release on a stored table, on the original table of nine columns, or with the
+//! configuration of a snapshot.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::messages;
-use super::releases::{Release, frozen, world};
+use super::releases::{snapshot, stored, world};
 use crate::harness::{ExchangeType, Proc};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
@@ -55,18 +55,18 @@ impl Scene<'_> {
         Scene { world: world(), relay: Path::new(OUTBOXD), rows: BTreeMap::new() }
     }
 
-    /// The frozen table, just restored.
-    pub fn restored(release: &Release) -> Scene<'static> {
+    /// A stored table, just restored.
+    pub fn restored(table: &str) -> Scene<'static> {
         let world = world();
         // The file sets the search path, so it runs in a separate session.
-        world.database.connect().batch_execute(&frozen(release.table)).unwrap();
+        world.database.connect().batch_execute(&stored(table)).unwrap();
         world.broker.declare_queue("t", &[]);
         // One event is refused, and must not become due again during a test on a busy machine.
         world.configure("min_age = '0s'\nbackoff_base = '1h'\nbackoff_max = '1h'");
         Scene {
             world,
             relay: Path::new(OUTBOXD),
-            rows: serde_json::from_str(&frozen("0.1.0/table-v1.json")).unwrap(),
+            rows: serde_json::from_str(&stored("tables/table-v1.json")).unwrap(),
         }
     }
 
@@ -101,7 +101,7 @@ impl Scene<'_> {
         self.json(&["show", event_id], 0)["status"].as_str().unwrap().into()
     }
 
-    /// Asserts that `status`, `check`, `once`, `skip`, `enqueue` and `purge` give the expected results on the frozen
+    /// Asserts that `status`, `check`, `once`, `skip`, `enqueue` and `purge` give the expected results on a stored
     /// table.
     pub fn opens_whole(&mut self) {
         let counts = &self.json(&["status"], 0)["counts"];
@@ -138,11 +138,11 @@ impl Scene<'_> {
         assert_eq!(self.world.published(), 0);
     }
 
-    /// Runs the configuration file of `bc84988` on its sources. The outbox must be there, and empty.
+    /// Runs the configuration file of the snapshot `sources` on its sources. The outbox must be there, and empty.
     pub fn relays_as_configured(&mut self) {
-        const MESSAGES: &str = "bc84988/configuration/messages.json";
-        self.world.configure(&frozen("bc84988/configuration/outboxd.toml"));
-        self.world.sql(&frozen("bc84988/configuration/sources.sql"));
+        const MESSAGES: &str = "sources/messages.json";
+        self.world.configure(&snapshot("sources/outboxd.toml"));
+        self.world.sql(&snapshot("sources/sources.sql"));
         messages::declare_queues(&self.world, MESSAGES);
         self.world.broker.bind("billing", "amq.topic", "order.#");
 
@@ -154,10 +154,10 @@ impl Scene<'_> {
         assert_eq!(self.world.client.query(pending, &[]).unwrap().len(), 0);
     }
 
-    /// Runs the configuration file of `0263ad9` on its events. The outbox must be there, and empty.
+    /// Runs the configuration file of the snapshot `exchanges` on its events. The outbox must be there, and empty.
     pub fn declares_previews_and_sends(&mut self) {
-        const MESSAGES: &str = "0263ad9/configuration/messages.json";
-        self.world.configure(&frozen("0263ad9/configuration/outboxd.toml"));
+        const MESSAGES: &str = "exchanges/messages.json";
+        self.world.configure(&snapshot("exchanges/outboxd.toml"));
         self.run(&["once"], 0);
         for (exchange, kind, binding_key) in [
             ("topic", ExchangeType::Topic, "order.#"),
@@ -168,8 +168,8 @@ impl Scene<'_> {
             self.bind_to_declared(exchange, kind, binding_key);
         }
 
-        self.world.sql(&frozen("0263ad9/configuration/events.sql"));
-        let dry_run = serde_json::from_str(&frozen("0263ad9/configuration/dry-run.json")).unwrap();
+        self.world.sql(&snapshot("exchanges/events.sql"));
+        let dry_run = serde_json::from_str(&snapshot("exchanges/dry-run.json")).unwrap();
         assert_has_fields(&self.json(&["once", "--dry-run", "--payload"], 0), &dry_run, "the dry run");
 
         // The exit code is 75 because one event is refused and one is DEAD.
@@ -189,12 +189,12 @@ impl Scene<'_> {
         self.world.broker.declare_exchange(exchange, kind);
     }
 
-    /// Runs the sources of `0263ad9` that give no event ids. The outbox must be there, and empty.
+    /// Runs the sources that give no event ids. The outbox must be there, and empty.
     pub fn derives_event_ids(&mut self) {
-        self.world.configure(&frozen("0263ad9/event-ids/outboxd.toml"));
-        self.world.sql(&frozen("0263ad9/event-ids/sources.sql"));
+        self.world.configure(&stored("event-ids/outboxd.toml"));
+        self.world.sql(&stored("event-ids/sources.sql"));
         self.world.broker.declare_queue("t", &[]);
-        let rows = self.world.client.query(&frozen("0263ad9/event-ids/expected.sql"), &[]).unwrap();
+        let rows = self.world.client.query(&stored("event-ids/expected.sql"), &[]).unwrap();
         let mut expected: Vec<String> = rows.iter().map(|row| row.get("event_id")).collect();
         assert_eq!(expected.len(), 7);
 

@@ -1,15 +1,15 @@
-//! Today's relay works on the frozen tables and on the original one of nine columns, before and after today's `init`, and
-//! with the frozen configuration files.
+//! Today's relay works on the stored tables and on the original one of nine columns, before and after today's `init`, and
+//! with the configuration files of the snapshots.
 
 use std::path::Path;
 
-use super::releases::{RELEASES, table_formats};
+use super::releases::TABLES;
 use super::scene::{Scene, works_on_an_original_table_after_init};
 use crate::world::OUTBOXD;
 
 #[test]
-fn the_table_of_the_first_release_works_without_init() {
-    Scene::restored(&RELEASES[0]).opens_whole();
+fn the_table_of_the_first_format_works_without_init() {
+    Scene::restored(TABLES[0]).opens_whole();
 }
 
 #[test]
@@ -57,16 +57,16 @@ mod slow {
     }
 
     #[test]
-    fn the_table_of_each_later_release_works_without_init() {
-        for release in &table_formats()[1..] {
-            Scene::restored(release).opens_whole();
+    fn the_table_of_each_later_format_works_without_init() {
+        for table in &TABLES[1..] {
+            Scene::restored(table).opens_whole();
         }
     }
 
     #[test]
-    fn the_printed_sql_completes_the_table_of_each_release() {
-        for release in &table_formats() {
-            let mut scene = Scene::restored(release);
+    fn the_printed_sql_completes_the_table_of_each_format() {
+        for table in TABLES {
+            let mut scene = Scene::restored(table);
             let printed = scene.run(&["init", "--print"], 0);
             scene.world.sql(&printed);
             assert_eq!(scene.run(&["init"], 0), "table event_outbox is complete already\n");
@@ -75,9 +75,9 @@ mod slow {
     }
 
     #[test]
-    fn the_table_of_each_release_works_after_init() {
-        for release in &table_formats() {
-            Scene::restored(release).after_init().opens_whole();
+    fn the_table_of_each_format_works_after_init() {
+        for table in TABLES {
+            Scene::restored(table).after_init().opens_whole();
         }
     }
 }

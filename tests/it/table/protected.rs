@@ -6,7 +6,7 @@ use postgres::error::SqlState;
 use super::partitioned::layout;
 use super::shapes::{complaints, init};
 use crate::harness::{Postgres, PostgresOptions, Servers, manual};
-use crate::released::releases::{frozen, table_formats};
+use crate::released::releases::{TABLES, stored};
 use crate::world::World;
 
 const GUARD: &str = "outboxd_exclude_this_table_from_your_migrations";
@@ -62,9 +62,9 @@ fn a_plain_drop_table_fails_and_the_faq_still_removes_the_outbox() {
 
 #[test]
 fn the_table_of_an_earlier_release_gets_its_guard_from_init() {
-    for release in &table_formats() {
+    for table in TABLES {
         let mut world = empty();
-        world.database.connect().batch_execute(&frozen(release.table)).unwrap();
+        world.database.connect().batch_execute(&stored(table)).unwrap();
         assert!(complaints(&world).contains("nothing keeps a generated migration from dropping"));
         let owner = world.create_role("select").name;
         world.sql(&format!("alter table event_outbox owner to {owner}"));

@@ -38,7 +38,11 @@ fn a_uuid_works_as_event_id_in_append_stage_1_the_commands_and_the_inbox() {
 #[test]
 fn a_uuid_too_long_for_event_id_is_reported_with_the_alter_table_that_fixes_it() {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    world.database.connect().batch_execute(include_str!("../../released/0.1.0/table-v1.sql")).unwrap();
+    world
+        .database
+        .connect()
+        .batch_execute(include_str!("../../released/stored/tables/table-v1.sql"))
+        .unwrap();
     world.sql("truncate event_outbox; alter table event_outbox alter event_type type varchar(9)");
     let mut refusal =
         |event| append(&mut world.client.transaction().unwrap(), &event).unwrap_err().to_string();

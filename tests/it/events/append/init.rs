@@ -157,7 +157,7 @@ fn printed_sql_replaces_the_function_of_the_first_release_only_for_its_own_table
 /// The table and the function of the first release, without rows.
 fn first_release() -> World {
     let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    let sql = include_str!("../../../released/0.1.0/table-v1.sql");
+    let sql = include_str!("../../../released/stored/tables/table-v1.sql");
     world.database.connect().batch_execute(&format!("{sql}; truncate public.event_outbox")).unwrap();
     world
 }

@@ -6,7 +6,7 @@ use outboxd::{NewEvent, Settings, append};
 
 use super::init::{definition, printed};
 use crate::harness::{Servers, describe};
-use crate::released::releases::{Release, frozen, table_formats};
+use crate::released::releases::{TABLES, stored};
 use crate::table::shapes::{complaints, init};
 use crate::world::{World, outboxd_on};
 
@@ -22,16 +22,16 @@ const COMMAND: Way = |world| {
 const PRINTED: Way =
     |world| world.client.batch_execute(&printed("event_outbox")).map_err(|error| describe(&error));
 
-/// Returns the table and the functions of a release, without rows.
-fn restored(release: &Release) -> World {
+/// Returns the table and the functions of a stored format, without rows.
+fn restored(table: &str) -> World {
     let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    let sql = format!("{}; truncate public.event_outbox", frozen(release.table));
+    let sql = format!("{}; truncate public.event_outbox", stored(table));
     world.database.connect().batch_execute(&sql).unwrap();
     world
 }
 
 fn last_format() -> World {
-    restored(table_formats().last().unwrap())
+    restored(TABLES.last().unwrap())
 }
 
 fn add_tenant_header(world: &mut World) {
@@ -47,9 +47,9 @@ fn attributes(world: &mut World) -> String {
 
 #[test]
 fn the_function_of_each_format_gets_the_lock_and_keeps_its_owner_grants_and_settings() {
-    for release in &table_formats() {
+    for table in TABLES {
         for upgrade in [COMMAND, PRINTED] {
-            let mut world = restored(release);
+            let mut world = restored(table);
             let owner = world.create_role("insert").name;
             world.sql(&format!(
                 "alter function outbox_append owner to {owner};
@@ -60,7 +60,7 @@ fn the_function_of_each_format_gets_the_lock_and_keeps_its_owner_grants_and_sett
             let before = attributes(&mut world);
 
             upgrade(&mut world).unwrap();
-            assert!(definition(&mut world.client).contains(LOCK), "{}", release.table);
+            assert!(definition(&mut world.client).contains(LOCK), "{table}");
             assert_eq!(attributes(&mut world), before);
             assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
             world.sql("set role pg_read_all_data; select outbox_append_ordered('t', '{}', 'k')");
@@ -125,9 +125,9 @@ fn the_printed_sql_keeps_an_edited_function_of_the_trigger() {
 #[test]
 fn an_application_starts_beside_any_function_with_any_role_and_replaces_none() {
     let prepared: [fn(&mut World); 2] = [|_| (), add_tenant_header];
-    for release in &table_formats() {
+    for table in TABLES {
         for prepare in prepared {
-            let mut world = restored(release);
+            let mut world = restored(table);
             prepare(&mut world);
             let before = definition(&mut world.client);
             let reader = format!("{}?options=-crole%3Dpg_read_all_data", world.database.url);
@@ -150,7 +150,7 @@ fn the_command_fails_for_a_role_that_cannot_upgrade_the_function() {
 
 #[test]
 fn the_library_locks_its_key_beside_the_function_of_the_first_release() {
-    let mut world = restored(&table_formats()[0]);
+    let mut world = restored(TABLES[0]);
     let mut tx = world.client.transaction().unwrap();
     append(&mut tx, &NewEvent::new("t").ordering_key("k")).unwrap();
     tx.query_one("select from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()", &[]).unwrap();
