@@ -20,7 +20,7 @@ pub struct Receipt(());
 
 /// The broker's answer to one published message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// The broker acked the message and did not return it.
     Confirmed(Receipt),
     /// The broker returned the message as unroutable, for the reason given, and then acked it.
@@ -31,7 +31,7 @@ pub enum Verdict {
 
 /// Tracks the messages of one channel that have no verdict yet, in the order in which they were published.
 #[derive(Debug)]
-pub struct Ledger<T> {
+pub(crate) struct Ledger<T> {
     last_tag: u64,
     outstanding: BTreeMap<u64, Entry<T>>,
 }
@@ -50,7 +50,7 @@ impl<T> Default for Ledger<T> {
 
 impl<T> Ledger<T> {
     /// Records that `item` is the next message published on the channel, which gives it the next delivery tag.
-    pub fn sent(&mut self, item: T) {
+    pub(crate) fn sent(&mut self, item: T) {
         self.last_tag += 1;
         self.outstanding.insert(self.last_tag, Entry { item, returned: None });
     }
@@ -65,7 +65,7 @@ impl<T> Ledger<T> {
     ///
     /// If the predicate matches several messages, all of them count as returned. Guessing one of them could mark the
     /// message that really was returned as published.
-    pub fn returned(&mut self, is_it: impl Fn(&T) -> bool, reason: &str) {
+    pub(crate) fn returned(&mut self, is_it: impl Fn(&T) -> bool, reason: &str) {
         for entry in self.outstanding.values_mut().filter(|entry| is_it(&entry.item)) {
             entry.returned = Some(reason.into());
         }
@@ -73,7 +73,7 @@ impl<T> Ledger<T> {
 
     /// Records the broker's ack of the delivery tag `tag`, or of all tags up to `tag` if `multiple` is set. Returns the
     /// acked messages with their verdicts. Tags that are unknown or already have a verdict are skipped.
-    pub fn ack(&mut self, tag: u64, multiple: bool) -> Vec<(T, Verdict)> {
+    pub(crate) fn ack(&mut self, tag: u64, multiple: bool) -> Vec<(T, Verdict)> {
         self.take(tag, multiple)
             .into_iter()
             .map(|entry| {
@@ -88,23 +88,23 @@ impl<T> Ledger<T> {
 
     /// Records the broker's nack of the delivery tag `tag`, or of all tags up to `tag` if `multiple` is set. Returns
     /// the nacked messages with their verdicts. Tags that are unknown or already have a verdict are skipped.
-    pub fn nack(&mut self, tag: u64, multiple: bool) -> Vec<(T, Verdict)> {
+    pub(crate) fn nack(&mut self, tag: u64, multiple: bool) -> Vec<(T, Verdict)> {
         self.take(tag, multiple).into_iter().map(|entry| (entry.item, Verdict::Nacked)).collect()
     }
 
     /// Removes and returns all messages that have no verdict. Call this when the channel or its connection has ended,
     /// so that no confirm can arrive any more.
-    pub fn abandon(&mut self) -> Vec<T> {
+    pub(crate) fn abandon(&mut self) -> Vec<T> {
         std::mem::take(&mut self.outstanding).into_values().map(|entry| entry.item).collect()
     }
 
     /// Returns the number of messages that have no verdict yet.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.outstanding.len()
     }
 
     /// Returns whether every published message has its verdict.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.outstanding.is_empty()
     }
 

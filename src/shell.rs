@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use crate::config::TableName;
 use crate::error::remedy::{Argument, ShellCommand, Variable};
 
-pub use crate::text::shell_word as word;
+pub(crate) use crate::text::shell_word as word;
 
 /// The name of the default table, for which a command needs no `--table`.
 pub(crate) const DEFAULT_TABLE: &str = "event_outbox";

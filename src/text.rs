@@ -142,7 +142,7 @@ pub(crate) fn unquoted(text: &str, quote: char) -> Option<(String, &str)> {
 }
 
 /// Quotes any text as one shell word.
-pub fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
         text.into()

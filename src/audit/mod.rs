@@ -44,8 +44,7 @@ pub struct Audit {
     /// from the routes, so give [`Outbox::with`] the relay's settings.
     pub routing_keys: Vec<String>,
     /// The inbox's database, if it is not the outbox's. Its `table` is ignored.
-    #[doc(hidden)]
-    pub inbox: Option<Database>,
+    pub(crate) inbox: Option<Database>,
     /// An unhandled event that was published this recently counts as on its way, not as missing. The default is one
     /// minute.
     pub grace: Duration,

@@ -15,7 +15,7 @@ use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
 use crate::outbox::inbox::{check_name, with_inbox_remedy};
 use crate::outbox::operate::query::Fields;
 use crate::outbox::sql::{self, ClientExt, values};
-use crate::outbox::{Outbox, describe, row_security};
+use crate::outbox::{Outbox, row_security};
 use crate::shell;
 
 const WHAT: &str = "reading event_inbox";
@@ -42,7 +42,7 @@ impl<'a> InboxReader<'a> {
         check_name("consumer", &audit.consumer)?;
         let database = audit.inbox.as_ref().unwrap_or(&outbox.database);
         let session = SessionOpener::default().open(database)?;
-        let address = describe(database);
+        let address = database.describe();
         let mut reader =
             Self { session, audit, address, skew: 0.0, records_purges: false, after: String::new() };
 

@@ -4,23 +4,25 @@ use super::exit::Exit;
 use super::print;
 use crate::config::{Database, Settings};
 use crate::inbox;
+use crate::outbox::table::advice::Depth;
 use crate::outbox::table::schema::{self, Caller};
-use crate::outbox::{self, Initialised, Inspector};
+use crate::outbox::{self, Initialised, Inspector, Outbox};
 
 /// Creates the outbox table, or adds its missing parts. `notify` also adds the trigger that wakes up listening relays.
 pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
     let table = &database.table;
+    let settings = Settings { database: database.clone(), ..Settings::defaults() };
     match schema::apply(database, notify, Caller::Command) {
         Ok(Initialised::Created) => {
             print::line(format_args!("table {table} is created"));
-            warn_of_migration_tools(database);
+            warn_of_migration_tools(&settings);
         }
         Ok(Initialised::Completed) => print::line(format_args!("table {table} has what it lacked")),
         Ok(Initialised::Unchanged) => print::line(format_args!("table {table} is complete already")),
         Err(error) => return print::failure(&error),
     }
 
-    match outbox::advice(database) {
+    match Outbox::with(&settings).reread_findings(Depth::Full) {
         Ok(advice) => {
             for warning in advice {
                 log::warn!("{warning}");
@@ -34,13 +36,12 @@ pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
 
 /// The table's guard does not stop a tool that drops tables with CASCADE. The database does not show whether such a
 /// tool is set to leave the table alone, so only a new table gets this warning.
-fn warn_of_migration_tools(database: &Database) {
-    let settings = Settings { database: database.clone(), ..Settings::defaults() };
-    match Inspector::with(&settings).cascading_tools() {
+fn warn_of_migration_tools(settings: &Settings) {
+    match Inspector::with(settings).cascading_tools() {
         Ok(Some(tools)) => log::warn!(
             "{tools} manages this database, and its next migration may drop table {} with its unsent \
              events: unless you have done so, protect the table as docs/stacks.md shows",
-            database.table
+            settings.database.table
         ),
         Ok(None) => {}
         Err(error) => log::debug!("{error}"),

@@ -21,7 +21,7 @@ pub(super) fn find(input: &Input) -> Vec<Problem> {
     // An empty exchange is the default, and so does harm only where it hides the file's.
     let has_exchange = input.given.iter().any(|given| given.name == "exchange" && !given.value.is_empty());
     for (setting, may_be_empty) in [("exchange", !has_exchange), ("routing_key", false)] {
-        let Some(Given { name, value, origin: Origin::Flag | Origin::Environment }) =
+        let Some(Given { name, value, origin: Origin::Flag | Origin::Environment, .. }) =
             effective(&input.given, setting)
         else {
             continue;
@@ -63,11 +63,7 @@ mod tests {
         ] {
             for name in ["OUTBOXD_ROUTING_KEY", "OUTBOXD_EXCHANGE"] {
                 let mut input = Input::default();
-                input.given.push(Given {
-                    name: name.into(),
-                    value: value.into(),
-                    origin: Origin::Environment,
-                });
+                input.given.push(Given::new(name, value, Origin::Environment));
                 let told = find(&input).first().map(ToString::to_string);
                 assert_eq!(told.is_some(), expected.is_some(), "{name}={value}: {told:?}");
                 assert!(told.unwrap_or_default().contains(expected.unwrap_or_default()), "{name}={value}");

@@ -9,7 +9,7 @@ use super::{logging, once, print, signals};
 use crate::config::Settings;
 use crate::diagnosis::events;
 use crate::monitoring::{self, Monitor};
-use crate::outbox::{self, Outbox, sample_backlog};
+use crate::outbox::{Outbox, sample_backlog};
 use crate::publisher;
 use crate::relay::{Happening, Relay};
 
@@ -21,7 +21,7 @@ pub(crate) fn run(config: Settings, manager: Manager) -> Exit {
     log::info!(
         version = env!("CARGO_PKG_VERSION"),
         table:% = config.database.table,
-        database:% = outbox::describe(&config.database),
+        database:% = config.database.describe(),
         broker:% = publisher::describe_url(config.amqp_url.expose()),
         interval:% = humantime::format_duration(config.interval);
         "started"

@@ -26,7 +26,7 @@ pub(super) fn add(command: &Command, environment: &Environment, given: &mut Vec<
             continue;
         }
         match read(path, &name, Origin::VariableFile) {
-            Ok(entries) => given.extend(entries),
+            Ok(url) => given.push(url),
             Err(error) => problems.push(unreadable(&name, path, &error)),
         }
     }
@@ -34,7 +34,7 @@ pub(super) fn add(command: &Command, environment: &Environment, given: &mut Vec<
     let Some(folder) = variable(environment, CREDENTIALS_VARIABLE).map(Path::new) else { return problems };
     for Setting { name, .. } in lacking(command, given) {
         match read(&folder.join(name), name, Origin::Credential) {
-            Ok(entries) => given.extend(entries),
+            Ok(url) => given.push(url),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => problems.push(Problem::new(format!("the credential {name}"), why(&error))),
         }
@@ -71,17 +71,10 @@ fn uses(command: &Command, setting: &Setting) -> bool {
     command.get_arguments().any(|flag| flag.get_id() == setting.name)
 }
 
-/// Reads a URL from a file. Returns the URL and, for a regular file, an entry with the path, so that the file can be
-/// read again before each login. A pipe cannot be read again.
-pub(super) fn read(path: &Path, name: &str, origin: Origin) -> io::Result<Vec<Given>> {
-    let url = Given { name: name.into(), value: Secret::from_file(path)?.expose().into(), origin };
-    match path.to_str() {
-        Some(text) if path.is_file() => {
-            let path_entry = url.read_from(text);
-            Ok(vec![url, path_entry])
-        }
-        _ => Ok(vec![url]),
-    }
+/// Reads a URL from a file. A regular file is read again before each login, which a pipe cannot be.
+pub(super) fn read(path: &Path, name: &str, origin: Origin) -> io::Result<Given> {
+    let file = path.to_str().filter(|_| path.is_file()).map(Into::into);
+    Ok(Given { file, ..Given::new(name, Secret::from_file(path)?.expose(), origin) })
 }
 
 /// Returns the message for a file that cannot be read. The I/O error never quotes the file's content.

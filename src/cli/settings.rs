@@ -28,7 +28,7 @@ use crate::shell::{INVOCATION, Invocation};
 pub(crate) fn log_format(environment: &Environment) -> LogFormat {
     let mut gathered = Gathered::default();
     gathered.add_environment(environment);
-    LogFormat::from_given(&gathered.input.given)
+    gathered.input.read().settings.log_format
 }
 
 /// Returns the settings that are given as flags.
@@ -36,7 +36,7 @@ fn flags(matches: &ArgMatches) -> Vec<Given> {
     let given = |setting: &Setting| {
         // A debug build returns an error if this command has no such flag.
         let value = matches.try_get_one::<String>(setting.name).ok()??.clone();
-        Some(Given { name: setting.flag(), value, origin: Origin::Flag })
+        Some(Given::new(setting.flag(), value, Origin::Flag))
     };
     SETTINGS.iter().filter_map(given).collect()
 }
@@ -124,7 +124,7 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
     gathered.problems.extend(empty);
 
     // The log format can be set only here, because any of the inputs above may contain it.
-    logging::use_format(LogFormat::from_given(&gathered.input.given));
+    logging::use_format(gathered.input.read().settings.log_format);
     gathered.log_service(environment);
     for name in names().filter(|name| is_ignored_variable(name)) {
         log::warn!(variable = name; "{name} is set, and outboxd ignores it");
@@ -211,7 +211,7 @@ impl Gathered {
             let files = service.url_files(&self.etc, setting.name);
             if let Some(path) = files.iter().find(|path| self.try_service_file(path)) {
                 match secrets::read(path, setting.name, Origin::Credential) {
-                    Ok(entries) => self.input.given.extend(entries),
+                    Ok(url) => self.input.given.push(url),
                     Err(error) => self.problems.push(Problem::new(path.display(), why(&error))),
                 }
             }
@@ -260,9 +260,7 @@ impl Gathered {
                 continue;
             }
             match value.to_str() {
-                Some(value) => {
-                    self.input.given.push(Given { name, value: value.into(), origin: Origin::Environment })
-                }
+                Some(value) => self.input.given.push(Given::new(name, value, Origin::Environment)),
                 None => {
                     self.is_half_read = true;
                     self.problems.push(Problem::new(name.escape_debug(), "is not UTF-8"));
@@ -274,11 +272,7 @@ impl Gathered {
         let home = variable(environment, "HOME").and_then(|home| home.to_str());
         if let (Some(home), None) = (home, variable(environment, PASSWORD_FILE_VARIABLE)) {
             let value = Path::new(home).join(".pgpass").display().to_string();
-            self.input.given.push(Given {
-                name: PASSWORD_FILE_VARIABLE.into(),
-                value,
-                origin: Origin::Environment,
-            });
+            self.input.given.push(Given::new(PASSWORD_FILE_VARIABLE, value, Origin::Environment));
         }
     }
 
@@ -339,8 +333,8 @@ mod tests {
 
     use super::*;
     use crate::cli::args;
+    use crate::config::Database;
     use crate::config::Settings;
-    use crate::config::{Database, TableName};
 
     /// This replaces [`super::read`], which would read the settings of a package on this machine, and change the
     /// commands that other tests of this process suggest.
@@ -356,7 +350,9 @@ mod tests {
         matches: &(String, ArgMatches),
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Database, Problems> {
-        read(matches, &Vec::from_iter(variables), |input| Database::from_given(&input.given))
+        read(matches, &Vec::from_iter(variables), |input| {
+            input.for_database(crate::config::settings::part::DATABASE)
+        })
     }
 
     fn config(
@@ -467,9 +463,8 @@ mod tests {
         assert_eq!(unread.0.len(), 1, "{unread}");
         let missing = database(&matches(&["init"]), none()).unwrap_err();
         assert!(missing.0.iter().all(Problem::is_missing));
-        let table =
-            read(&matches(&["init", "--print"]), &none(), |input| TableName::from_given(&input.given));
-        assert_eq!(table.unwrap().name, "event_outbox");
+        let table = read(&matches(&["init", "--print"]), &none(), |input| input.for_database(&["table"]));
+        assert_eq!(table.unwrap().table.name, "event_outbox");
     }
 
     #[test]
@@ -562,7 +557,8 @@ mod tests {
             let environment = Vec::from_iter(variables.map(|(name, value)| (name.into(), value.into())));
             let (command, matches) = matches(&Vec::from_iter(arguments.lines()));
             let gathered = collect(self.0.path(), &command, &matches, &environment);
-            let database = gathered.read(|input| Database::from_given(&input.given)).ok()?;
+            let database =
+                gathered.read(|input| input.for_database(crate::config::settings::part::DATABASE)).ok()?;
             Some(database.url.expose().into())
         }
     }
@@ -617,8 +613,11 @@ mod tests {
             let environment =
                 Vec::from_iter(variables.iter().map(|(name, value)| (name.into(), value.into())));
             let mut gathered = collect(etc.0.path(), &command, &matches, &environment);
-            let (name, value) = ("~/.postgresql/root.crt".into(), "/home/app/.postgresql/root.crt".into());
-            gathered.input.given.push(Given { name, value, origin: Origin::Environment });
+            gathered.input.given.push(Given::new(
+                "~/.postgresql/root.crt",
+                "/home/app/.postgresql/root.crt",
+                Origin::Environment,
+            ));
             gathered.input.for_relay().unwrap();
             gathered.home_root_warning().is_some()
         };

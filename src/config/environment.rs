@@ -56,5 +56,5 @@ fn tightening(mut variables: Vec<Given>) -> Vec<Given> {
 }
 
 fn given(name: &str, value: &str) -> Given {
-    Given { name: name.into(), value: value.into(), origin: Origin::Environment }
+    Given::new(name, value, Origin::Environment)
 }

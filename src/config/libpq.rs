@@ -73,7 +73,7 @@ pub(crate) const DEMANDING_VARIABLES: &[&str] = &[
 
 /// Returns whether libpq uses this environment variable while outboxd ignores it. The program warns about such
 /// variables.
-pub fn is_ignored_variable(name: &str) -> bool {
+pub(crate) fn is_ignored_variable(name: &str) -> bool {
     IGNORED.contains(&name)
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn suggests_own_database(name: &str) -> bool {
 
 /// A `PG*` variable with its value, which is used if the database's URL omits that parameter.
 #[derive(Debug, Clone)]
-pub struct Fallback {
+pub(crate) struct Fallback {
     variable: &'static str,
     keyword: &'static str,
     value: Secret,
@@ -92,28 +92,28 @@ pub struct Fallback {
 
 impl Fallback {
     /// Creates the fallback, or returns `None` if `variable` is not a `PG*` variable that outboxd reads.
-    pub fn new(variable: &str, value: Secret) -> Option<Self> {
+    pub(crate) fn new(variable: &str, value: Secret) -> Option<Self> {
         let (variable, keyword) = VARIABLES.iter().find(|(name, _)| *name == variable)?;
         Some(Self { variable, keyword, value })
     }
 
     /// Returns the variable's name, such as `PGHOST`.
-    pub fn variable(&self) -> &'static str {
+    pub(crate) fn variable(&self) -> &'static str {
         self.variable
     }
 
     /// Returns the name of the same parameter in a URL, such as `host`.
-    pub fn keyword(&self) -> &'static str {
+    pub(crate) fn keyword(&self) -> &'static str {
         self.keyword
     }
 
     /// Returns the variable's value.
-    pub fn value(&self) -> &Secret {
+    pub(crate) fn value(&self) -> &Secret {
         &self.value
     }
 }
 
 /// Returns whether `name` is a `PG*` variable that outboxd reads.
-pub fn is_libpq_variable(name: &str) -> bool {
+pub(crate) fn is_libpq_variable(name: &str) -> bool {
     VARIABLES.iter().any(|(variable, _)| *variable == name)
 }

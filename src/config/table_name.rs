@@ -6,7 +6,6 @@ use crate::text::unquoted;
 
 /// The name of a table, optionally with its schema. Both fields hold the exact name, without quotes and with its case
 /// kept.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableName {
     /// The schema's name. Without a schema, PostgreSQL looks the table up in the session's search path.

@@ -12,7 +12,7 @@ use crate::outbox::Inspector;
 use crate::publisher::{
     self, ANSWER_LIMIT, BrokerInfo, CLOSE_MAX, ConnectedNode, LookupResult, NodeSurvey, Session,
 };
-use crate::route::{ExchangeType, RouteTable};
+use crate::route::{Declare, RouteTable};
 use crate::text;
 
 use super::queues;
@@ -76,7 +76,7 @@ pub(super) fn check(
             let seen = if refusal.is_ok() { with_write_denials(&mut session, seen) } else { seen };
             findings.push(match refusal {
                 Ok(None) => Finding::ok("alarms", "none: the broker takes messages"),
-                Ok(Some(refusal)) if refusal.reason == Some(Reason::Denied) => {
+                Ok(Some(refusal)) if refusal.reason() == Some(Reason::Denied) => {
                     default_exchange_denied(knows_routes && routing::uses_default_exchange(settings, routes))
                 }
                 Ok(Some(refusal)) => Finding::warning(
@@ -380,7 +380,7 @@ impl Silence {
 }
 
 /// Returns the type with which the relay would declare the exchange of these events, if it were missing.
-fn type_to_declare(routing: &RouteTable, routed: &Routed) -> Option<ExchangeType> {
+fn type_to_declare(routing: &RouteTable, routed: &Routed) -> Option<Declare> {
     let (exchange, _) = routed.to()?;
     match routed.seen {
         Seen::Table(_) => routing.type_to_declare(exchange, &routed.event_type),
@@ -395,7 +395,7 @@ fn type_to_declare(routing: &RouteTable, routed: &Routed) -> Option<ExchangeType
 fn to_be_declared(
     session: &mut Session,
     exchange: &str,
-    kind: ExchangeType,
+    kind: Declare,
     needs_binding: bool,
 ) -> Result<Finding> {
     if let Some(why) = session.declare_denial(exchange, kind)? {
@@ -416,7 +416,7 @@ fn to_be_declared(
 pub(crate) fn declared_otherwise(
     session: &mut Session,
     exchange: &str,
-    kind: ExchangeType,
+    kind: Declare,
 ) -> Result<Option<Finding>> {
     let Some(difference) = session.exchange_difference(exchange, kind)? else { return Ok(None) };
     let kind = kind.name();

@@ -5,7 +5,7 @@ use crate::config::Database;
 use crate::config::url::database::tls::Protection;
 use crate::error::{Error, Kind, Server, item};
 use crate::outbox::connect::failure::GRANT_PRIVILEGE;
-use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
+use crate::outbox::{Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
 use crate::text;
 
 use super::durability;
@@ -35,7 +35,7 @@ pub(super) fn check(
                 return None;
             }
         };
-    findings.extend([reached(&outbox::describe(database), &server, protection), version(&server)]);
+    findings.extend([reached(&database.describe(), &server, protection), version(&server)]);
 
     let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
     findings.push(match writable {

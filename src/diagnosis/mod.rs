@@ -28,8 +28,8 @@ use crate::outbox::{Inspector, Outbox};
 use crate::route;
 use split::OtherRoutes;
 
-pub use routing::{Routed, Seen};
-pub use server_state::ServerState;
+pub(crate) use routing::{Routed, Seen};
+pub(crate) use server_state::ServerState;
 pub(crate) use verdict::{Alert, Verdict, relay_alerts};
 
 /// The settings to check. Each `has_` field is true if that part of the settings is valid, so that the valid parts can
@@ -61,9 +61,8 @@ impl Subject {
 }
 
 /// The result of all checks.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Report {
+pub(crate) struct Report {
     /// The findings, in the order in which the checks ran.
     pub findings: Vec<Finding>,
     /// The destination of each event type. A type that cannot be sent also appears in `findings`.
@@ -142,4 +141,57 @@ pub(crate) fn check(subject: &Subject) -> Report {
         findings.extend(unerased.unwrap_or_else(|error| Some(database::unchecked(secrets::ITEM, &error))));
     }
     Report { findings, routes }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Given, Origin};
+
+    #[test]
+    fn an_invalid_setting_invalidates_only_its_own_part_of_the_configuration() {
+        let right = [
+            ("database_url", "postgres://h/d"),
+            ("amqp_url", "amqp://h"),
+            ("workers", "3"),
+            ("exchange", "x"),
+            ("max_age", "1h"),
+            ("retention", "30d"),
+            ("listen", "on"),
+        ];
+        let there = |wrong: &[(&str, &str)]| {
+            let given: Vec<_> = right
+                .iter()
+                .filter(|(name, _)| !wrong.iter().any(|(it, _)| it == name))
+                .chain(wrong.iter().filter(|(_, value)| !value.is_empty()))
+                .map(|(name, value)| Given::new(*name, *value, Origin::Code))
+                .collect();
+            let it = Subject::of(&Input::new(&given, &[]), false);
+            let Settings { max_age, retention, listen, .. } = it.settings;
+            [it.has_database, max_age.is_some(), it.has_broker, it.has_routing, retention.is_some(), listen]
+        };
+        assert_eq!(there(&[]), [true; 6]);
+        for (wrong, index) in [
+            (("database_url", ""), 0),
+            (("database_url", "mysql://h"), 0),
+            (("max_age", "0s"), 1),
+            (("amqp_url", ""), 2),
+            (("workers", "none"), 2),
+            (("routing_key", "{x}"), 3),
+            (("retention", "never"), 4),
+            (("listen_url", "mysql://h"), 5),
+        ] {
+            let mut expected = [true; 6];
+            expected[index] = false;
+            assert_eq!(there(&[wrong]), expected, "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn after_a_file_that_cannot_be_read_the_routes_are_unknown_and_so_is_a_table_that_is_not_given() {
+        for (given, has_table) in [(vec![], false), (vec![Given::new("table", "t", Origin::Code)], true)] {
+            let subject = Subject::of(&Input::new(&given, &[]), true);
+            assert_eq!((subject.has_routing, subject.has_table), (false, has_table));
+        }
+    }
 }

@@ -4,12 +4,12 @@
 use crate::config::Settings;
 use crate::error::Kind;
 use crate::error::remedy::Remedy;
-use crate::event::Attempt;
+use crate::event::Outcome;
 use crate::event::{Event, Payload};
 use crate::message::Message;
 use crate::outbox::EventKind;
 use crate::route::Unroutable;
-use crate::route::{RouteEntry, RouteTable};
+use crate::route::{Route, RouteTable};
 
 use super::{Finding, State};
 
@@ -26,7 +26,7 @@ const ANY: &str = "*";
 
 /// Says where `check` found an event type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Seen {
+pub(crate) enum Seen {
     /// The type was found in the table, in this many of the sampled unfinished events.
     Table(u64),
     /// The type is the pattern of a configured route.
@@ -35,7 +35,7 @@ pub enum Seen {
 
 /// Says whether a route's exchange or queue exists on the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum There {
+pub(crate) enum There {
     /// The exchange or queue exists.
     Yes,
     /// The exchange or queue does not exist.
@@ -45,9 +45,8 @@ pub enum There {
 }
 
 /// The route and destination that the events of one type would get.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Routed {
+pub(crate) struct Routed {
     /// The event type, or the pattern of a route.
     pub event_type: String,
     /// Says whether the type was found in the table or in a route.
@@ -129,7 +128,7 @@ fn of_kind(routing: &RouteTable, kind: &EventKind) -> Routed {
 }
 
 /// Returns the destination of the events that match a route's pattern.
-fn of_route(routing: &RouteTable, route: &RouteEntry, by: Option<String>) -> Routed {
+fn of_route(routing: &RouteTable, route: &Route, by: Option<String>) -> Routed {
     let pattern = route.event_type.to_string();
     let sample_type = if pattern.contains(ANY) { TYPE } else { &pattern };
     Routed {
@@ -143,7 +142,7 @@ fn of_route(routing: &RouteTable, route: &RouteEntry, by: Option<String>) -> Rou
     }
 }
 
-fn name(route: &RouteEntry, number: usize) -> String {
+fn name(route: &Route, number: usize) -> String {
     format!("route {number}, {}", route.event_type)
 }
 
@@ -151,21 +150,21 @@ fn sample_event(event_type: &str, key: Option<&str>) -> Event {
     Event { ordering_key: key.map(Into::into), created_at: Some(0), ..Event::new(0, SAMPLE_ID, event_type) }
 }
 
-fn destination(event: Event, route: &RouteEntry, routing: &RouteTable) -> Result<(String, String), String> {
+fn destination(event: Event, route: &Route, routing: &RouteTable) -> Result<(String, String), String> {
     let alone = RouteTable { routes: Vec::new(), fallback: route.clone(), ..*routing };
     let message =
-        Message::of(&event.into(), Payload::Stored("0".into()), &alone).map_err(Attempt::into_text)?;
+        Message::of(&event.into(), Payload::Stored("0".into()), &alone).map_err(Outcome::into_text)?;
     Ok((message.exchange, message.routing_key.replace(SAMPLE_ID, ID)))
 }
 
 impl Routed {
     /// Returns the exchange and the routing key, or `None` if these events cannot be sent.
-    pub fn to(&self) -> Option<(&str, &str)> {
+    pub(crate) fn to(&self) -> Option<(&str, &str)> {
         self.to.as_ref().ok().map(|(exchange, key)| (exchange.as_str(), key.as_str()))
     }
 
     /// Returns the name of the matching route, or `no route`.
-    pub fn by(&self) -> &str {
+    pub(crate) fn by(&self) -> &str {
         self.by.as_deref().unwrap_or("no route")
     }
 
@@ -184,7 +183,7 @@ impl Routed {
     }
 
     /// Returns `State::Ok` if these events can be sent, and otherwise the severity of their problem.
-    pub fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         self.finding().map_or(State::Ok, |finding| finding.state)
     }
 
@@ -246,7 +245,7 @@ pub(super) fn dropping(settings: &Settings, kinds: &[EventKind]) -> Vec<Finding>
         return Vec::new();
     }
     let names_exchange = |kind: &&EventKind| kind.exchange.as_ref().is_some_and(|name| !name.is_empty());
-    let drops = |route: &RouteEntry| {
+    let drops = |route: &Route| {
         // The default exchange cannot be declared, so `declare` is meant for the events' own exchanges.
         let has_other_exchanges = route.declare.is_some()
             || kinds.iter().filter(names_exchange).any(|kind| route.event_type.matches(&kind.event_type));
@@ -302,12 +301,12 @@ mod tests {
     use crate::route::{Pattern, Template};
 
     fn routing(routes: &[(&str, &str, &str)]) -> RouteTable {
-        let to = |exchange: &str, key: &str| RouteEntry {
+        let to = |exchange: &str, key: &str| Route {
             exchange: exchange.into(),
             routing_key: Template::parse(key).unwrap(),
-            ..RouteEntry::default()
+            ..Route::default()
         };
-        let route = |(pattern, exchange, key): &(&str, &str, &str)| RouteEntry {
+        let route = |(pattern, exchange, key): &(&str, &str, &str)| Route {
             event_type: Pattern::parse(pattern).unwrap(),
             ..to(exchange, key)
         };

@@ -1,8 +1,8 @@
 //! The state of a server as a running relay knows it. This file does no I/O.
 //!
-//! The log, the metrics, `/readyz` and the status page all read [`ServerState`]. Two released types convert to it:
+//! The log, the metrics, `/readyz` and the status page all read [`ServerState`]. Two types convert to it:
 //! `publisher::State` describes one connection to the broker, and `relay::Contact` describes a change of the state to
-//! an observer. `problem::Condition` is the released name of the type itself.
+//! an observer.
 
 use crate::config::TableName;
 use crate::error::finding::Finding;
@@ -13,7 +13,7 @@ use crate::shell;
 
 /// Says whether the relay can use a server, and if not, why.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum ServerState {
+pub(crate) enum ServerState {
     /// The relay has not tried to use the server yet.
     #[default]
     Unknown,

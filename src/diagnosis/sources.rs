@@ -41,7 +41,7 @@ pub(super) fn check(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<V
         let will_expire = row.event.expires_in == Some(Duration::ZERO) || row.event.over_max_age;
         if let Err(refusal) = Message::of(&row, payload, &settings.routing) {
             // The findings about `kinds` say what an event lacks for its route.
-            if refusal.reason != Some(Reason::Route) && !will_expire {
+            if refusal.reason() != Some(Reason::Route) && !will_expire {
                 *unsendable.entry((table.to_string(), refusal.into_text())).or_insert(0) += 1;
             }
         }

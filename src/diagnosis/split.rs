@@ -18,7 +18,7 @@ use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind};
 use crate::outbox::{Likeness, Peer, Peers, RelayFacts, StandBy};
 use crate::publisher::ConnectedNode;
-use crate::route::{RouteEntry, RouteTable};
+use crate::route::{Route, RouteTable};
 use crate::text;
 
 // These are the items of the alerts, and the labels of the metric `outboxd_other_relays`.
@@ -39,7 +39,7 @@ pub(crate) fn is_named(connected_to: &ConnectedNode) -> bool {
 /// Returns the text by which relays compare their routes. Other versions of outboxd compare it too, so its form must
 /// not change. Headers are left out, because they may name the relay's own host, or hold a secret.
 pub(crate) fn routes_fact(routing: &RouteTable) -> String {
-    let describe = |route: &RouteEntry| {
+    let describe = |route: &Route| {
         json!([route.event_type.to_string(), route.exchange, route.routing_key.as_str(), route.body])
     };
     let routes = routing.routes.iter().chain([&routing.fallback]).map(describe).collect();
@@ -278,7 +278,7 @@ mod tests {
         let mut routing = Settings::defaults().routing;
         let (exchange, body) = ("orders".into(), Some("[{payload}]".into()));
         let headers = [("token".into(), "secret".into())].into_iter().collect();
-        routing.routes.push(RouteEntry { exchange, body, headers, ..RouteEntry::default() });
+        routing.routes.push(Route { exchange, body, headers, ..Route::default() });
         assert_eq!(
             routes_fact(&routing),
             r#"[["*","orders","","[{payload}]"],["*","","{event_type}",null]]"#

@@ -27,7 +27,7 @@ pub(super) fn check(
     findings: &mut Vec<Finding>,
 ) -> Option<Vec<EventKind>> {
     let table = &settings.database.table;
-    let all_grants = match inspector.rights(role) {
+    let all_grants = match inspector.grants(role) {
         Ok(grants) => grants,
         Err(error) => {
             findings.push(unchecked(item::GRANTS, &error));
@@ -36,11 +36,10 @@ pub(super) fn check(
     };
     let mut may_read = true;
     let mut bytes = 0;
-    if let Some(named) = all_grants.iter().find(|named| named.grants.is_meant) {
-        let grants = &named.grants;
+    if let Some(grants) = all_grants.iter().find(|grants| grants.is_meant) {
         may_read = grants.missing.is_empty() && !matches!(grants.sees, Sees::None(_));
         bytes = grants.bytes;
-        findings.extend(rights(grants, &named.missing_names, role, settings.retention.is_some()));
+        findings.extend(rights(grants, role, settings.retention.is_some()));
         if !may_read {
             let extra = extra_grants(settings, inspector, role, &grants.schema);
             findings.extend(or_unchecked(item::GRANTS, extra));
@@ -145,15 +144,15 @@ fn unread_outboxes(settings: &Settings, inspector: &mut Inspector) -> Result<Opt
     Ok(Some(Finding::warning("table", text, remedy)))
 }
 
-fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Finding> {
+fn rights(grants: &Grants, role: &str, purges: bool) -> Vec<Finding> {
     let lacks = |right: &str, remedy: Remedy| {
         Finding::error(item::GRANTS, Kind::Denied(Server::Database), format!("role {role} lacks {right}"))
             .with_remedy(remedy)
     };
-    let mut findings: Vec<_> = names
+    let mut findings: Vec<_> = grants
+        .missing
         .iter()
-        .zip(&grants.missing)
-        .map(|(right, grant)| lacks(right, Command::Sql(grant.clone()).into()))
+        .map(|missing| lacks(&missing.privilege, Command::Sql(missing.statement.clone()).into()))
         .collect();
     if purges {
         if let Some(grant) = &grants.missing_to_purge {

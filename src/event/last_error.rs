@@ -13,13 +13,13 @@ use std::time::Duration;
 use crate::event::Reason;
 
 /// The prefix of `last_error` after an attempt without a confirm. The number of such attempts in a row follows it.
-pub const UNCONFIRMED: &str = "unconfirmed x";
+pub(crate) const UNCONFIRMED: &str = "unconfirmed x";
 
 /// The prefix of `last_error` after an operator has retried the event.
-pub const RETRIED: &str = "retried by hand";
+pub(crate) const RETRIED: &str = "retried by hand";
 
 /// The prefix of `last_error` after an operator has retried an event that was sent before.
-pub const RESENT: &str = "re-sent by hand";
+pub(crate) const RESENT: &str = "re-sent by hand";
 
 /// The prefix of `last_error` after an operator has skipped the event without giving a reason.
 pub(crate) const SKIPPED: &str = "skipped by hand";
@@ -48,10 +48,6 @@ const STUCK: &str = "its workers are stuck";
 /// The words by which a stored text shows that the broker had a memory or disk alarm.
 pub(crate) const ALARM: &str = "the broker blocks publishers";
 
-/// The reason that a relay gives when a stop, a time limit or a migration ends its wait for confirms, or when a claim
-/// stops waiting for a probe.
-pub(crate) const HAD_TO_GO_ON: &str = "no confirm before the relay had to go on";
-
 /// The reason why a sent message has no confirm. The text of each variant is stored in `last_error`, and decides how
 /// the event is sent the next time: see [`timed_out`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,12 +64,18 @@ pub(crate) enum MissingConfirm {
     WorkersStuck,
     /// The connection ended for the given reason.
     ConnectionLost(String),
+    /// The connection ended for the given reason while the broker had an alarm. The broker does not read from such a
+    /// connection, so no message is to blame if a proxy ends it.
+    LostDuringAlarm(String),
     /// The connection ended with the given error while the relay asked whether the message's exchange exists.
     ExchangeLookupFailed(String),
     /// The broker closed the message's channel.
     ChannelClosed,
-    /// The relay stopped waiting for the given reason, such as an alarm or [`HAD_TO_GO_ON`].
-    Abandoned(String),
+    /// The relay stopped waiting because of an alarm of the broker, which the given error describes.
+    Alarm(String),
+    /// The relay stopped waiting because of a stop, a time limit or a migration, or a claim stopped waiting for a
+    /// probe.
+    HadToGoOn,
 }
 
 impl MissingConfirm {
@@ -87,7 +89,9 @@ impl MissingConfirm {
             Self::WorkersStuck => format!("no confirm while {STUCK}"),
             Self::ExchangeLookupFailed(error) => format!("asking for its exchange: {error}"),
             Self::ChannelClosed => "its channel was closed before its confirm".into(),
-            Self::ConnectionLost(why) | Self::Abandoned(why) => why.clone(),
+            Self::HadToGoOn => "no confirm before the relay had to go on".into(),
+            Self::LostDuringAlarm(why) => format!("{why} ({ALARM})"),
+            Self::ConnectionLost(why) | Self::Alarm(why) => why.clone(),
         }
     }
 
@@ -99,7 +103,8 @@ impl MissingConfirm {
             | Self::NothingConfirmed
             | Self::SlowNacks
             | Self::WorkersStuck
-            | Self::ConnectionLost(_) => {
+            | Self::ConnectionLost(_)
+            | Self::LostDuringAlarm(_) => {
                 format!("connection lost: {}", self.cause())
             }
             _ => self.cause(),
@@ -108,11 +113,22 @@ impl MissingConfirm {
 
     pub(crate) fn reason(&self) -> Reason {
         match self {
-            Self::ConnectionLost(_) | Self::ExchangeLookupFailed(_) | Self::ChannelClosed => {
-                Reason::Connection
-            }
+            Self::ConnectionLost(_)
+            | Self::LostDuringAlarm(_)
+            | Self::ExchangeLookupFailed(_)
+            | Self::ChannelClosed => Reason::Connection,
             _ => Reason::NoConfirm,
         }
+    }
+
+    /// Returns whether a confirm took too long. [`timed_out`] reads the same from the stored text.
+    pub(crate) fn is_timeout(&self) -> bool {
+        self.reason() == Reason::NoConfirm && !self.is_alarm()
+    }
+
+    /// Returns whether an alarm of the broker held the confirm back. [`met_alarm`] reads the same from the stored text.
+    pub(crate) fn is_alarm(&self) -> bool {
+        matches!(self, Self::Alarm(_) | Self::LostDuringAlarm(_))
     }
 }
 
@@ -224,24 +240,24 @@ pub(crate) fn fitted(text: &str, max: usize) -> String {
 }
 
 /// Returns whether sending the event again may create a duplicate.
-pub fn may_be_duplicate(last_error: Option<&str>) -> bool {
+pub(crate) fn may_be_duplicate(last_error: Option<&str>) -> bool {
     // Search the whole text for these two marks, because `retry` puts its own mark before the old text.
     let is_in_doubt = |text: &str| text.contains(NACKED) || text.contains(IN_DOUBT);
     unconfirmed_in_a_row(last_error) > 0 || was_sent_again(last_error) || last_error.is_some_and(is_in_doubt)
 }
 
 /// Returns whether `last_error` says that an operator has retried the event.
-pub fn was_retried(last_error: Option<&str>) -> bool {
+pub(crate) fn was_retried(last_error: Option<&str>) -> bool {
     was_sent_again(last_error) || last_error.is_some_and(|text| text.starts_with(RETRIED))
 }
 
 /// Returns whether `last_error` says that an operator has retried an event that was sent before.
-pub fn was_sent_again(last_error: Option<&str>) -> bool {
+pub(crate) fn was_sent_again(last_error: Option<&str>) -> bool {
     last_error.is_some_and(|text| text.starts_with(RESENT))
 }
 
 /// Returns the number of consecutive attempts that ended without a confirm.
-pub fn unconfirmed_in_a_row(last_error: Option<&str>) -> u32 {
+pub(crate) fn unconfirmed_in_a_row(last_error: Option<&str>) -> u32 {
     last_error
         .and_then(|text| text.strip_prefix(UNCONFIRMED))
         .and_then(|rest| rest.split(':').next())
@@ -251,18 +267,14 @@ pub fn unconfirmed_in_a_row(last_error: Option<&str>) -> u32 {
 
 /// Returns whether the last attempt ended because a confirm took too long.
 pub(crate) fn timed_out(last_error: Option<&str>) -> bool {
+    let is_timeout =
+        |text: &str| text.split(": ").any(|part| part.starts_with(TIMED_OUT)) || text.contains(STUCK);
     unconfirmed_in_a_row(last_error) > 0 && last_error.is_some_and(is_timeout)
 }
 
-/// Returns whether the cause of a missing confirm is a timeout. The attempt's [`Reason`] cannot replace this test: it
-/// is `NoConfirm` after an alarm too, and a caller of `policy::settlement` passes only the text.
-pub(crate) fn is_timeout(why: &str) -> bool {
-    why.split(": ").any(|part| part.starts_with(TIMED_OUT)) || why.contains(STUCK)
-}
-
-/// Returns whether the text says that an alarm of the broker held the confirm back.
-pub(crate) fn is_alarm(text: &str) -> bool {
-    text.contains(ALARM)
+/// Returns whether an alarm of the broker held back the confirm of the last attempt.
+pub(crate) fn met_alarm(last_error: Option<&str>) -> bool {
+    last_error.is_some_and(|text| text.contains(ALARM))
 }
 
 /// Derives the [`Reason`] from a stored text. Use this only if the attempt's own `Reason` is no longer available.
@@ -379,7 +391,9 @@ mod tests {
             (MissingConfirm::NothingConfirmed, true),
             (MissingConfirm::SlowNacks, true),
             (MissingConfirm::WorkersStuck, true),
-            (MissingConfirm::Abandoned(HAD_TO_GO_ON.into()), true),
+            (MissingConfirm::HadToGoOn, true),
+            (MissingConfirm::Alarm(format!("{ALARM} (low on memory)")), false),
+            (MissingConfirm::LostDuringAlarm("reset".into()), false),
             (MissingConfirm::ConnectionLost("reset".into()), false),
             (MissingConfirm::ExchangeLookupFailed("reset".into()), false),
             (MissingConfirm::ChannelClosed, false),
@@ -387,17 +401,18 @@ mod tests {
             let text = unconfirmed(2, &missing_confirm.text());
             let stored = Some(text.as_str());
             assert_eq!(timed_out(stored), is_timeout, "{text}");
-            assert_eq!(super::is_timeout(&missing_confirm.text()), is_timeout, "{text}");
+            assert_eq!(missing_confirm.is_timeout(), is_timeout, "{text}");
+            assert_eq!(missing_confirm.is_alarm(), met_alarm(stored), "{text}");
             assert_eq!(
                 text.contains(": no confirm "),
                 is_timeout,
                 "older relays look for these words: {text}"
             );
-            assert_eq!(
-                (unconfirmed_in_a_row(stored), reason(&text)),
-                (2, missing_confirm.reason()),
-                "{text}"
-            );
+            assert_eq!(unconfirmed_in_a_row(stored), 2, "{text}");
+            // The text of an alarm names no reason, and `Reason::of` takes that for a missing confirm.
+            if !matches!(missing_confirm, MissingConfirm::Alarm(_)) {
+                assert_eq!(reason(&text), missing_confirm.reason(), "{text}");
+            }
             assert!(may_be_duplicate(stored), "{text}");
         }
     }

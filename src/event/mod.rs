@@ -3,6 +3,7 @@
 // This module does no I/O and makes no decisions.
 
 pub(crate) mod last_error;
+mod outcome;
 pub(crate) mod reason;
 mod row;
 
@@ -10,17 +11,15 @@ use std::fmt;
 use std::ops::AddAssign;
 use std::time::Duration;
 
-use crate::confirm::Receipt;
-
 pub use crate::outbox::append::new_event::{NewEvent, NewPayload};
-pub(crate) use reason::{Attempt, Reason};
+pub(crate) use outcome::Outcome;
+pub(crate) use reason::Reason;
 pub(crate) use row::{Identity, Row, Version};
 
 /// An event as it was read from the outbox table, without its payload.
 ///
 /// If a text column is too long for AMQP, the claim truncates it to just over AMQP's limit, so that one oversized row
 /// cannot fill the memory.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// The row's id. Events with the same ordering key are published in the order of this id.
@@ -102,8 +101,7 @@ impl fmt::Debug for Headers {
 
 /// An event's payload as it was read from the outbox table.
 #[derive(Clone, PartialEq, Eq)]
-#[doc(hidden)]
-pub enum Payload {
+pub(crate) enum Payload {
     /// The payload's bytes, exactly as they are stored.
     Stored(Vec<u8>),
     /// The payload has this number of bytes, which is more than `payload_max`. It was not fetched.
@@ -123,28 +121,7 @@ impl fmt::Debug for Payload {
     }
 }
 
-/// The result of one attempt to publish an event. `policy` decides from this result what is written to the row.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
-pub enum Outcome {
-    /// The broker confirmed the message.
-    Confirmed(Receipt),
-    /// The attempt failed for a reason that may go away or be fixed: for example, the message is unroutable, or exceeds
-    /// a configured limit.
-    Refused(String),
-    /// The broker nacked the message, which is how it applies back-pressure.
-    Busy(String),
-    /// The event can never be sent over AMQP unless its row is changed.
-    Invalid(String),
-    /// The message was sent, but the connection ended or the deadline passed before the confirm. The broker may or may
-    /// not have the message.
-    Unknown(String),
-    /// The message was not sent.
-    Unsent,
-}
-
 /// The number of events with each result, in one tick or one run of a relay.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tally {
     /// The number of claimed events, whatever their result.

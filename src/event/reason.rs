@@ -1,72 +1,6 @@
 //! Classifies why an attempt did not end in a confirm, so that failures can be counted by reason. This file does no
 //! I/O.
 
-use crate::confirm::Receipt;
-use crate::event::Outcome;
-use crate::event::last_error::MissingConfirm;
-
-/// The outcome of one attempt to send an event, with its reason. The code that determines the outcome also sets the
-/// reason.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Attempt {
-    pub(crate) outcome: Outcome,
-    /// The reason for the failure, or `None` if the event was confirmed or not sent.
-    pub(crate) reason: Option<Reason>,
-    /// This is true if the cause of a missing confirm may lie outside this message: other messages were in flight too
-    /// when the connection was lost, or the message's destination confirms nothing at all.
-    pub(crate) is_shared: bool,
-    /// The reason why the broker's answer is missing or came too late, if it is or did.
-    pub(crate) missing_confirm: Option<MissingConfirm>,
-    /// This is true if the message was not sent because its deadline passed while it waited in the publisher.
-    pub(crate) has_expired: bool,
-}
-
-impl Attempt {
-    pub(crate) const UNSENT: Self = Self::new(Outcome::Unsent, None);
-    pub(crate) const EXPIRED: Self = Self {
-        outcome: Outcome::Unsent,
-        reason: None,
-        is_shared: false,
-        missing_confirm: None,
-        has_expired: true,
-    };
-
-    pub(crate) const fn new(outcome: Outcome, reason: Option<Reason>) -> Self {
-        Self { outcome, reason, is_shared: false, missing_confirm: None, has_expired: false }
-    }
-
-    pub(crate) fn confirmed(receipt: Receipt) -> Self {
-        Self::new(Outcome::Confirmed(receipt), None)
-    }
-
-    pub(crate) fn refused(reason: Reason, text: impl Into<String>) -> Self {
-        Self::new(Outcome::Refused(text.into()), Some(reason))
-    }
-
-    pub(crate) fn busy(text: impl Into<String>) -> Self {
-        Self::new(Outcome::Busy(text.into()), Some(Reason::Nacked))
-    }
-
-    pub(crate) fn invalid(text: impl Into<String>) -> Self {
-        Self::new(Outcome::Invalid(text.into()), Some(Reason::Invalid))
-    }
-
-    /// Returns the text that says why the attempt failed. The text is empty if the event was confirmed or not sent.
-    pub(crate) fn into_text(self) -> String {
-        match self.outcome {
-            Outcome::Refused(why) | Outcome::Busy(why) | Outcome::Invalid(why) | Outcome::Unknown(why) => why,
-            Outcome::Confirmed(_) | Outcome::Unsent => String::new(),
-        }
-    }
-
-    pub(crate) fn unknown(missing_confirm: &MissingConfirm) -> Self {
-        Self {
-            missing_confirm: Some(missing_confirm.clone()),
-            ..Self::new(Outcome::Unknown(missing_confirm.text()), Some(missing_confirm.reason()))
-        }
-    }
-}
-
 /// The reason why an attempt to publish an event did not end in a confirm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
@@ -133,9 +67,9 @@ impl Reason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, Given, Origin};
-    use crate::event::{Event, Headers, Outcome, Payload};
-    use crate::message::{self, Message};
+    use crate::config::Settings;
+    use crate::event::{Event, Headers, Payload};
+    use crate::message::Message;
     use crate::policy::Settlement;
 
     fn event() -> Event {
@@ -148,11 +82,9 @@ mod tests {
 
     #[test]
     fn an_event_that_cannot_be_encoded_gets_the_matching_reason() {
-        let given =
-            |name: &str, value: &str| Given { name: name.into(), value: value.into(), origin: Origin::Code };
-        let urls = [given("database_url", "postgres://h/d"), given("amqp_url", "amqp://h")];
-        let mut config = Config::from_given(&urls, &[]).unwrap();
-        config.routing.payload_max = 10;
+        let builder = || Settings::builder("postgres://h/d", "amqp://h");
+        let mut routing = builder().build().unwrap().routing;
+        routing.payload_max = 10;
         let long = || "x".repeat(300);
         let headers = |text: &str| Headers::Json(text.into());
         let stored = |size| Payload::Stored(vec![b'x'; size]);
@@ -170,21 +102,16 @@ mod tests {
             (event(), Payload::TooLarge(11), Reason::TooLarge),
         ];
         for (event, payload, expected) in cases {
-            let attempt = Message::of(&event.clone().into(), payload.clone(), &config.routing.clone().into())
-                .unwrap_err();
-            assert_eq!(attempt.reason, Some(expected), "{attempt:?}");
-            let outcome = message::encode(&event, payload, &config.routing);
-            let Err(Outcome::Invalid(reason) | Outcome::Refused(reason)) = outcome else {
-                panic!("{event:?}: {outcome:?}")
-            };
-            assert_eq!(Reason::of(&dead(&reason)), Some(expected), "{reason}");
+            let outcome = Message::of(&event.into(), payload, &routing).unwrap_err();
+            assert_eq!(outcome.reason(), Some(expected), "{outcome:?}");
+            let text = outcome.into_text();
+            assert_eq!(Reason::of(&dead(&text)), Some(expected), "{text}");
         }
-        let urls = [&urls[..], &[given("routing_key", "{ordering_key}")]].concat();
-        let routing = Config::from_given(&urls, &[]).unwrap().routing;
+        let routing = builder().routing_key("{ordering_key}").build().unwrap().routing;
         for key in [None, Some(long())] {
-            let outcome = message::encode(&Event { ordering_key: key, ..event() }, stored(1), &routing);
-            let Err(Outcome::Refused(reason)) = outcome else { panic!("{outcome:?}") };
-            assert_eq!(Reason::of(&dead(&reason)), Some(Reason::Route), "{reason}");
+            let outcome = Message::of(&Event { ordering_key: key, ..event() }.into(), stored(1), &routing);
+            let Err(crate::event::Outcome::Refused(_, text)) = outcome else { panic!("{outcome:?}") };
+            assert_eq!(Reason::of(&dead(&text)), Some(Reason::Route), "{text}");
         }
     }
 

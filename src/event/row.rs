@@ -11,7 +11,7 @@ use crate::event::{Event, Payload};
 /// or a failover, so code that remembers a row after its claim has ended must remember this hash too.
 pub(crate) type Identity = i64;
 
-/// A fetched row. Unlike [`Event`], this type is not public, so it can gain a field for each new column.
+/// A fetched row. Observers get only its [`Event`], because they must not see a payload.
 #[derive(Debug, Clone)]
 pub(crate) struct Row {
     /// The columns that the public [`Event`] has. Observers borrow this field, so notifying them copies nothing.

@@ -19,7 +19,7 @@ use ulid::Ulid;
 
 use crate::event::Headers;
 use crate::event::Row;
-use crate::event::{Attempt, Reason};
+use crate::event::{Outcome, Reason};
 use crate::route::placeholders::{expand, sample};
 
 use super::secret::{SECRET, has_mark};
@@ -39,7 +39,7 @@ pub(crate) fn parse_headers(json: &str) -> Result<Map<String, Value>, String> {
     let headers = headers::parse(&stored)?;
     map_strings(&headers.clone().into(), &|text| sample(text, &PLACEHOLDERS, |_| ""))?;
     let message = Message { headers, ..Message::probe() };
-    check_frame(&message, FRAME_MAX).map_err(Attempt::into_text)?;
+    check_frame(&message, FRAME_MAX).map_err(Outcome::into_text)?;
     Ok(message.headers)
 }
 
@@ -62,7 +62,7 @@ pub(super) fn add_headers(
     own: &mut Map<String, Value>,
     route: &Map<String, Value>,
     event: &Row,
-) -> Result<(), Attempt> {
+) -> Result<(), Outcome> {
     let fill = |text: &str| Ok(expand(text, |name| value(name, event))?.concat());
     for (name, template) in route {
         if !own.contains_key(name) {
@@ -73,7 +73,7 @@ pub(super) fn add_headers(
 }
 
 /// Fills in a route's `body` template for this event. Fails if the result has more than `max` bytes.
-pub(super) fn body(template: &str, event: &Row, payload: &[u8], max: usize) -> Result<Vec<u8>, Attempt> {
+pub(super) fn body(template: &str, event: &Row, payload: &[u8], max: usize) -> Result<Vec<u8>, Outcome> {
     let parts = expand(template, |name| {
         if name == PAYLOAD {
             let json = std::str::from_utf8(payload).ok().filter(|text| is_json(text)).map(Cow::from);
@@ -90,13 +90,13 @@ pub(super) fn body(template: &str, event: &Row, payload: &[u8], max: usize) -> R
     if length > max {
         let why =
             format!("the event has {length} bytes with its route's body template, payload_max is {max}");
-        return Err(Attempt::refused(Reason::TooLarge, why));
+        return Err(Outcome::refused(Reason::TooLarge, why));
     }
     Ok(parts.concat().into_bytes())
 }
 
 /// Returns the event's value for one of the [`PLACEHOLDERS`].
-fn value<'a>(name: &str, event: &'a Row) -> Result<Cow<'a, str>, Attempt> {
+fn value<'a>(name: &str, event: &'a Row) -> Result<Cow<'a, str>, Outcome> {
     let value = match name {
         "event_id" => Ok(event.event_id.as_str().into()),
         "event_uuid" => uuid(&event.event_id).ok_or("the event id is neither a ULID nor a UUID"),
@@ -147,8 +147,8 @@ fn is_json(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-fn refused(why: impl Into<String>) -> Attempt {
-    Attempt::refused(Reason::Route, why)
+fn refused(why: impl Into<String>) -> Outcome {
+    Outcome::refused(Reason::Route, why)
 }
 
 #[cfg(test)]

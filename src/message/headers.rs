@@ -5,21 +5,20 @@
 
 use serde_json::{Map, Value};
 
-use crate::event::Attempt;
 use crate::event::{Headers, Outcome};
 
 use super::secret::{SECRET, is_mark};
 use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX, parse_exactly, properties};
 
 /// The largest frame that we negotiate, in bytes; RabbitMQ's default.
-pub const FRAME_MAX: u32 = 131_072;
+pub(crate) const FRAME_MAX: u32 = 131_072;
 
 /// The number of bytes that a frame needs for its type, channel, size and end marker.
 const FRAME_OVERHEAD: usize = 8;
 
 /// The maximum size of the headers' JSON text that a claim fetches, in bytes. A longer text cannot fit into a frame,
 /// even if it consists only of escape sequences.
-pub const HEADERS_TEXT_MAX: usize = 8 * FRAME_MAX as usize;
+pub(crate) const HEADERS_TEXT_MAX: usize = 8 * FRAME_MAX as usize;
 
 /// The maximum number of values in a message's headers, including nested values. The AMQP client's encoding time grows
 /// quadratically with this number (measured: 0.1 s for 2,000, 6 s for 14,000).
@@ -80,18 +79,18 @@ fn count_value(value: &Value) -> Result<usize, String> {
 }
 
 /// Checks that the message's properties and headers fit one frame of `frame_max` bytes. AMQP cannot split them.
-pub(crate) fn check_frame(message: &Message, frame_max: u32) -> Result<(), Attempt> {
+pub(crate) fn check_frame(message: &Message, frame_max: u32) -> Result<(), Outcome> {
     let size = content_header_size(message);
     let limit = (frame_max as usize).saturating_sub(FRAME_OVERHEAD);
     if size <= limit {
         return Ok(());
     }
-    Err(Attempt::invalid(format!("headers take {size} bytes, at most {limit} fit: frame_max is {frame_max}")))
+    Err(Outcome::Invalid(format!("headers take {size} bytes, at most {limit} fit: frame_max is {frame_max}")))
 }
 
 /// Returns the encoded size of these headers in bytes, or an error if no message can carry them.
-pub(crate) fn headers_size(json: String) -> Result<usize, Outcome> {
-    parse(&Headers::Json(json)).map(|headers| table_size(&headers)).map_err(Outcome::Invalid)
+pub(crate) fn headers_size(json: String) -> Result<usize, String> {
+    parse(&Headers::Json(json)).map(|headers| table_size(&headers))
 }
 
 /// Returns the size of the message's content header in bytes (AMQP 0-9-1, section 4.2.6.1).

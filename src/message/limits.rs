@@ -6,32 +6,32 @@
 
 use std::time::Duration;
 
-use crate::event::{Attempt, Reason};
 use crate::event::{Event, Payload};
+use crate::event::{Outcome, Reason};
 use crate::route::Template;
 
 /// The maximum length of an AMQP short string in bytes. The protocol stores the length in one byte.
-pub const SHORT_STRING_MAX: usize = 255;
+pub(crate) const SHORT_STRING_MAX: usize = 255;
 
 /// The maximum length of an exchange name in bytes. It is below AMQP's limit, because the broker's error texts quote
 /// the name and are truncated at 255 bytes.
-pub const EXCHANGE_MAX: usize = 200;
+pub(crate) const EXCHANGE_MAX: usize = 200;
 
 /// The longest expiration in milliseconds, ten years. RabbitMQ closes the channel for a longer one.
 const EXPIRATION_MAX_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1000;
 
 /// Checks the lengths of the columns that are copied unchanged into the message.
-pub(super) fn check_texts(event: &Event) -> Result<(), Attempt> {
+pub(super) fn check_texts(event: &Event) -> Result<(), Outcome> {
     let check_length = |column: &str, text: &str, max: usize| {
         if text.len() > max {
-            return Err(Attempt::invalid(format!("{column} is over {max} bytes long")));
+            return Err(Outcome::Invalid(format!("{column} is over {max} bytes long")));
         }
         Ok(())
     };
 
     for (column, text) in [("event_id", &event.event_id), ("event_type", &event.event_type)] {
         if text.is_empty() {
-            return Err(Attempt::invalid(format!("{column} is empty")));
+            return Err(Outcome::Invalid(format!("{column} is empty")));
         }
         check_length(column, text, SHORT_STRING_MAX)?;
     }
@@ -40,8 +40,8 @@ pub(super) fn check_texts(event: &Event) -> Result<(), Attempt> {
 }
 
 /// Returns the routing key that a route's template makes for the event.
-pub(super) fn routing_key(event: &Event, template: &Template) -> Result<String, Attempt> {
-    let rendered = template.fill_all(&event.event_type, event.ordering_key.as_deref(), Some(&event.event_id));
+pub(super) fn routing_key(event: &Event, template: &Template) -> Result<String, Outcome> {
+    let rendered = template.fill(&event.event_type, event.ordering_key.as_deref(), Some(&event.event_id));
     let why = match rendered {
         Ok(key) if key.len() <= SHORT_STRING_MAX => return Ok(key),
         Ok(key) => format!(
@@ -51,17 +51,17 @@ pub(super) fn routing_key(event: &Event, template: &Template) -> Result<String, 
         ),
         Err(name) => format!("the event lacks a value: its route's routing key needs {{{name}}}"),
     };
-    Err(Attempt::refused(Reason::Route, why))
+    Err(Outcome::refused(Reason::Route, why))
 }
 
-pub(super) fn body(payload: Payload, payload_max: usize) -> Result<Vec<u8>, Attempt> {
+pub(super) fn body(payload: Payload, payload_max: usize) -> Result<Vec<u8>, Outcome> {
     let length = match payload {
         Payload::Stored(bytes) if bytes.len() <= payload_max => return Ok(bytes),
         Payload::Stored(bytes) => bytes.len(),
         Payload::TooLarge(length) => length,
-        Payload::Missing => return Err(Attempt::invalid("payload is null")),
+        Payload::Missing => return Err(Outcome::Invalid("payload is null".into())),
     };
-    Err(Attempt::refused(
+    Err(Outcome::refused(
         Reason::TooLarge,
         format!("payload has {length} bytes, payload_max is {payload_max}"),
     ))

@@ -5,38 +5,36 @@ pub(crate) mod envelope;
 mod headers;
 mod limits;
 mod numbers;
-pub mod properties;
+pub(crate) mod properties;
 pub(crate) mod secret;
 
 use std::fmt;
 
 use serde_json::{Map, Value};
 
-pub use crate::compat::routing::encode;
-use crate::event::Attempt;
+use crate::event::Outcome;
 use crate::event::Row;
 use crate::event::last_error::{BlankColumn, may_be_duplicate};
 use crate::event::{Event, Payload};
 use crate::route;
-use crate::route::{ExchangeType, RouteEntry, RouteTable};
+use crate::route::{Declare, Route, RouteTable};
 
-pub use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
+pub(crate) use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
 pub(crate) use headers::{check_frame, headers_size};
 pub(crate) use limits::expiration_ms;
-pub use limits::{EXCHANGE_MAX, SHORT_STRING_MAX};
+pub(crate) use limits::{EXCHANGE_MAX, SHORT_STRING_MAX};
 pub(crate) use numbers::parse_exactly;
-pub use secret::{ERASED, SECRET};
+pub(crate) use secret::{ERASED, SECRET};
 
 /// The `app_id` of every message.
-pub const APP_ID: &str = "outboxd";
+pub(crate) const APP_ID: &str = "outboxd";
 
 /// The name of the header that marks a message which may have been delivered before.
-pub const POSSIBLE_DUPLICATE: &str = "x-outboxd-possible-duplicate";
+pub(crate) const POSSIBLE_DUPLICATE: &str = "x-outboxd-possible-duplicate";
 
 /// An AMQP message that is ready to be published.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Clone, PartialEq)]
-pub struct Message {
+pub(crate) struct Message {
     /// The name of the exchange. It is empty for the default exchange.
     pub exchange: String,
     /// The routing key, which has at most 255 bytes.
@@ -73,12 +71,14 @@ impl fmt::Debug for Message {
 
 impl Message {
     /// Builds the message for an event. The error says why the event cannot be sent.
-    pub(crate) fn of(event: &Row, payload: Payload, routing: &RouteTable) -> Result<Self, Attempt> {
+    pub(crate) fn of(event: &Row, payload: Payload, routing: &RouteTable) -> Result<Self, Outcome> {
         if let Some(why) = &event.unreadable {
-            return Err(Attempt::invalid(why.clone()));
+            return Err(Outcome::Invalid(why.clone()));
         }
         if secret::has_mark(&event.headers, ERASED) {
-            return Err(Attempt::invalid("its secret payload has been erased; append a new event instead"));
+            return Err(Outcome::Invalid(
+                "its secret payload has been erased; append a new event instead".into(),
+            ));
         }
 
         let route = routing.route(&event.event_type);
@@ -93,7 +93,7 @@ impl Message {
             event_type: event.event_type.clone(),
             timestamp: event.created_at,
             expiration_ms: event.expires_in.and_then(expiration_ms),
-            headers: headers::parse(&event.headers).map_err(Attempt::invalid)?,
+            headers: headers::parse(&event.headers).map_err(Outcome::Invalid)?,
             body: limits::body(payload, routing.payload_max)?,
         };
 
@@ -114,7 +114,7 @@ impl Message {
 
     /// Returns a probe message, which is meant to reach no queue. The relay needs it because the broker reports its
     /// alarms only to a connection that has published.
-    pub fn probe() -> Self {
+    pub(crate) fn probe() -> Self {
         const PROBE_KEY: &str = "outboxd.probe";
         Self {
             exchange: String::new(),
@@ -149,10 +149,10 @@ impl Overrides<'_> {
     pub(crate) const NONE: Self = Self { exchange: None, routing_key: None };
 }
 
-impl RouteEntry {
+impl Route {
     /// Returns the event's exchange and routing key. Each comes from the row if the row overrides it, and otherwise
     /// from this route.
-    pub(crate) fn address(&self, event: &Event) -> Result<Address, Attempt> {
+    pub(crate) fn address(&self, event: &Event) -> Result<Address, Outcome> {
         let own = self.overrides(event);
         let routing_key = match own.routing_key {
             Some(key) => key.to_owned(),
@@ -222,7 +222,7 @@ impl RouteEntry {
     /// row names may exist with any type.
     fn ignores_routing_key(&self, exchange: &str) -> bool {
         let is_own = !exchange.is_empty() && exchange == self.exchange;
-        is_own && matches!(self.declare, Some(ExchangeType::Fanout | ExchangeType::Headers))
+        is_own && matches!(self.declare, Some(Declare::Fanout | Declare::Headers))
     }
 }
 

@@ -15,15 +15,15 @@ use crate::error::finding::Finding;
 use crate::route;
 
 /// The header that sets the property `priority`.
-pub const PRIORITY: &str = "x-outboxd-priority";
+pub(crate) const PRIORITY: &str = "x-outboxd-priority";
 /// The header that sets the property `correlation_id`.
-pub const CORRELATION_ID: &str = "x-outboxd-correlation-id";
+pub(crate) const CORRELATION_ID: &str = "x-outboxd-correlation-id";
 /// The header that sets the property `reply_to`.
-pub const REPLY_TO: &str = "x-outboxd-reply-to";
+pub(crate) const REPLY_TO: &str = "x-outboxd-reply-to";
 /// The header that sets the property `content_encoding`.
-pub const CONTENT_ENCODING: &str = "x-outboxd-content-encoding";
+pub(crate) const CONTENT_ENCODING: &str = "x-outboxd-content-encoding";
 /// The header that sets the property `content_type`. It overrides the route's content type.
-pub const CONTENT_TYPE: &str = "x-outboxd-content-type";
+pub(crate) const CONTENT_TYPE: &str = "x-outboxd-content-type";
 
 const RESERVED: [&str; 5] = [PRIORITY, CORRELATION_ID, REPLY_TO, CONTENT_ENCODING, CONTENT_TYPE];
 

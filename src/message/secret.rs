@@ -11,10 +11,10 @@ use serde::de::IgnoredAny;
 use crate::event::Headers;
 
 /// The header that marks an event as secret, whatever its value. It is not sent to the consumer.
-pub const SECRET: &str = "x-outboxd-secret";
+pub(crate) const SECRET: &str = "x-outboxd-secret";
 
 /// The header that takes the place of [`SECRET`] when the payload is erased. An event that has it is never sent.
-pub const ERASED: &str = "x-outboxd-erased";
+pub(crate) const ERASED: &str = "x-outboxd-erased";
 
 /// Returns whether a header's `name` is a spelling of `mark`, which is [`SECRET`] or [`ERASED`].
 pub(crate) fn is_mark(name: &str, mark: &str) -> bool {

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use super::headers::VALUES_MAX;
 use super::*;
-use crate::config::Routing;
 use crate::event::{Headers, Outcome, last_error};
-use crate::route::{CONTENT_TYPE, Destination, Pattern, Route, Template, Unroutable};
+use crate::route::{CONTENT_TYPE, Pattern, Route, RouteTable, Template, Unroutable};
 
 fn event() -> Event {
     Event {
@@ -16,19 +15,18 @@ fn event() -> Event {
     }
 }
 
-fn to(exchange: &str, key: &str, unroutable: Unroutable) -> Destination {
-    Destination {
+fn to(exchange: &str, key: &str, unroutable: Unroutable) -> Route {
+    Route {
         exchange: exchange.into(),
         routing_key: Template::parse(key).unwrap(),
-        content_type: CONTENT_TYPE.into(),
         unroutable,
+        ..Route::default()
     }
 }
 
-fn routing() -> Routing {
-    let route =
-        |pattern: &str, destination| Route { event_type: Pattern::parse(pattern).unwrap(), destination };
-    Routing {
+fn routing() -> RouteTable {
+    let route = |pattern: &str, route| Route { event_type: Pattern::parse(pattern).unwrap(), ..route };
+    RouteTable {
         routes: vec![
             route("keyed.*", to("keys", "{ordering_key}", Unroutable::Fail)),
             route("news.*", to("news", "{event_type}", Unroutable::Accept)),
@@ -36,6 +34,10 @@ fn routing() -> Routing {
         fallback: to("", "{event_type}", Unroutable::Fail),
         payload_max: 10,
     }
+}
+
+fn encode(event: &Event, payload: Payload, routing: &RouteTable) -> Result<Message, Outcome> {
+    Message::of(&event.clone().into(), payload, routing)
 }
 
 fn encoded(event: &Event) -> Result<Message, Outcome> {
@@ -96,7 +98,7 @@ fn a_rows_blank_routing_key_overrides_the_route_only_beside_an_exchange() {
     for (route, row, (exchange, routing_key, mandatory)) in cases {
         let event = Event { exchange: row.0.map(Into::into), routing_key: row.1.map(Into::into), ..event() };
         for (unroutable, mandatory) in [(Unroutable::Accept, mandatory), (Unroutable::Fail, true)] {
-            let routing = Routing { fallback: to(route.0, route.1, unroutable), ..routing() };
+            let routing = RouteTable { fallback: to(route.0, route.1, unroutable), ..routing() };
             let message = encode(&event, Payload::Stored(Vec::new()), &routing).unwrap();
             assert_eq!(
                 (message.exchange.as_str(), message.routing_key.as_str(), message.mandatory),
@@ -127,7 +129,7 @@ fn a_blank_value_in_a_routes_routing_key_makes_the_message_mandatory() {
         ("{event_id}", Event { event_id: " ".into(), ..event() }, (" ", true)),
     ];
     for (template, event, expected) in cases {
-        let routing = Routing { fallback: to("news", template, Unroutable::Accept), ..routing() };
+        let routing = RouteTable { fallback: to("news", template, Unroutable::Accept), ..routing() };
         let message = encode(&event, Payload::Stored(Vec::new()), &routing).unwrap();
         assert_eq!((message.routing_key.as_str(), message.mandatory), expected, "{template}, {event:?}");
     }
@@ -165,11 +167,11 @@ fn an_unusable_ordering_key_or_an_oversized_payload_makes_an_event_refused_and_n
     let no_key = Event { event_type: "keyed.a".into(), ordering_key: None, ..event() };
     let long_key = Event { event_type: "keyed.a".into(), ordering_key: Some("x".repeat(256)), ..event() };
     for event in [no_key, long_key] {
-        assert!(matches!(encoded(&event), Err(Outcome::Refused(_))), "{event:?}");
+        assert!(matches!(encoded(&event), Err(Outcome::Refused(..))), "{event:?}");
     }
     for payload in [Payload::Stored(vec![0; 11]), Payload::TooLarge(11)] {
         let outcome = encode(&event(), payload, &routing());
-        let Err(Outcome::Refused(reason)) = outcome else { panic!("{outcome:?}") };
+        let Err(Outcome::Refused(_, reason)) = outcome else { panic!("{outcome:?}") };
         assert!(reason.contains("11 bytes") && reason.contains("payload_max is 10"), "{reason}");
     }
 }
@@ -265,9 +267,9 @@ fn the_reason_and_the_cause_of_a_refusal_can_be_read_back_from_its_text() {
         envelope::body("[{payload}]", &row, b"no JSON", 99).unwrap_err(),
         envelope::body("{event_uuid}", &row, b"1", 99).unwrap_err(),
         envelope::add_headers(&mut serde_json::Map::new(), &bad_header, &row).unwrap_err(),
-        Attempt::invalid(headers::check(&too_many).unwrap_err()),
+        Outcome::Invalid(headers::check(&too_many).unwrap_err()),
     ] {
-        let (reason, text) = (attempt.reason, attempt.into_text());
+        let (reason, text) = (attempt.reason(), attempt.into_text());
         assert_eq!(Some(last_error::reason(&text)), reason, "{text}");
     }
 }

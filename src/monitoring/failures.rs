@@ -34,7 +34,7 @@ pub(super) struct FailureGroup {
     /// Whether the group may have more events than `ids` holds.
     pub(super) has_more: bool,
     pub(super) event_type: String,
-    /// The outcome that the group's events share. The released `Debug` output of `Monitor` prints this field's name.
+    /// The outcome that the group's events share.
     pub(super) became: LastOutcome,
     pub(super) reason: String,
 }

@@ -21,7 +21,6 @@ const NO_EVENTS: Unfinished = Unfinished { waiting: 0, failed: 0, dead: 0 };
 #[derive(Debug, Clone)]
 pub(crate) struct Figures {
     pub(super) at: SystemTime,
-    /// The released `Debug` output of `Monitor` prints this field's name.
     pub(super) looked: Instant,
     pub(super) unfinished: Unfinished,
     pub(super) sample: Option<BacklogSample>,

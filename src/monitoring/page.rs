@@ -16,7 +16,7 @@ use crate::config::{Database, Secret, Settings, TableName};
 use crate::diagnosis::{ServerState, events};
 use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Command, ShellCommand};
-use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX, Refusals, with_new_causes};
+use crate::outbox::{Backlog, BlockedKey, DEPTH_MAX, Refusals, with_new_causes};
 use crate::publisher;
 use crate::shell;
 use crate::source::Survey;
@@ -104,7 +104,7 @@ struct Page<'a> {
 impl Page<'_> {
     fn main(&self, findings: &[Finding]) -> Markup {
         let Deployment { table, database, amqp_url, .. } = self.deployment;
-        let database = &outbox::describe(database);
+        let database = &database.describe();
         let broker = &publisher::describe_url(&amqp_url.current());
         html! { main {
             header {

@@ -77,9 +77,7 @@ pub fn init_with(settings: &Settings) -> Result<()> {
     init(&settings.database)
 }
 
-/// This released form of [`init_with`] stays for existing programs.
-#[doc(hidden)]
-pub fn init(database: &Database) -> Result<()> {
+pub(crate) fn init(database: &Database) -> Result<()> {
     let mut session = SessionOpener::default().open(database)?;
     session.within_limits("creating the inbox", |client| {
         client.rows(sql::inbox::LOCK, values![])?;

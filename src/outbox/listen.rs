@@ -25,7 +25,7 @@ const MESSAGES_MAX: usize = 256;
 
 /// Listens on one database session for notifications that events were committed. [`Listener::tell`] opens a second
 /// session to send a test notification.
-pub struct Listener {
+pub(crate) struct Listener {
     /// The database on which the listener runs LISTEN.
     database: Database,
     /// The database into which events are written. Test notifications are sent through it.
@@ -41,7 +41,7 @@ pub struct Listener {
 impl Listener {
     /// Creates a listener, without opening a session yet. It will connect to `listen_url` if that is given, and
     /// otherwise to the outbox's database. A `listen_url` without a password uses the database's password command.
-    pub fn new(database: &Database, listen_url: Option<&Secret>) -> Self {
+    pub(crate) fn new(database: &Database, listen_url: Option<&Secret>) -> Self {
         let url = match listen_url.map(|url| url.clone().or_named("listen_url")) {
             Some(url) if DatabaseAddress::has_password(url.expose()) => url,
             Some(url) => url.or_command_of(&database.url),
@@ -59,12 +59,12 @@ impl Listener {
     }
 
     /// Returns the name of the table whose commits the listener is notified of.
-    pub fn table(&self) -> &TableName {
+    pub(crate) fn table(&self) -> &TableName {
         &self.writers.table
     }
 
     /// Returns the name of the notification channel. It is empty until [`Listener::open`] has succeeded.
-    pub fn channel(&self) -> &str {
+    pub(crate) fn channel(&self) -> &str {
         &self.channel
     }
 
@@ -73,7 +73,7 @@ impl Listener {
     /// # Errors
     /// Fails if the database cannot be reached, if the table does not exist, or if the server rejects LISTEN, as a
     /// standby does.
-    pub fn open(&mut self) -> Result<bool> {
+    pub(crate) fn open(&mut self) -> Result<bool> {
         self.session = None;
         let mut session = self.opening.open(&self.database)?;
         let table = self.database.table.clone();
@@ -85,7 +85,7 @@ impl Listener {
     }
 
     /// Returns true if the listener connects to the outbox's own database URL, and false if it uses a `listen_url`.
-    pub fn is_at_outbox(&self) -> bool {
+    pub(crate) fn is_at_outbox(&self) -> bool {
         !self.has_own_url
     }
 
@@ -94,7 +94,7 @@ impl Listener {
     /// # Errors
     /// Fails if the session is not open or is lost. Notifications that are sent before the next [`Listener::open`] are
     /// missed.
-    pub fn wait(&mut self, limit: Duration) -> Result<Vec<String>> {
+    pub(crate) fn wait(&mut self, limit: Duration) -> Result<Vec<String>> {
         let what = "listening";
         let Some(mut session) = self.session.take() else {
             return Err(unavailable(what, "the listener is not connected to the database"));
@@ -109,7 +109,7 @@ impl Listener {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     #[doc(alias = "notify")]
-    pub fn tell(&mut self, message: &str) -> Result<()> {
+    pub(crate) fn tell(&mut self, message: &str) -> Result<()> {
         let mut session = self.testing.open(&self.writers)?;
         let table = quoted_table(&self.writers.table);
         let message = message.to_owned();
@@ -120,7 +120,7 @@ impl Listener {
 
     /// Stops listening and closes the session. It runs UNLISTEN first, because a pooler would pass the session on to
     /// other clients.
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         if let Some(mut session) = self.session.take() {
             let what = "running UNLISTEN";
             let ended = session.call_for(SLACK, what, move |client| {

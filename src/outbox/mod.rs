@@ -40,33 +40,26 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::config::Settings;
-use crate::config::{self, Database, Fallback, TableName};
+use crate::config::{Database, TableName};
 
 pub use crate::audit::{Audit, Audited, Missing};
 pub use append::{Writer, append, append_all, lock_keys};
 pub use operate::backlog::{Backlog, ServerInfo, StatusCount, Unfinished};
 pub use operate::{
     BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Moment, OldSnapshot, Purge,
-    Reference, Retry, Show, Shown, Skip, Standing, Status, Way, When,
+    Reference, Retry, Show, Shown, Skip, Standing, Status, When,
 };
-pub use table::schema::{
-    Initialised, init, init_notify, init_notify_with, init_with, notify_sql, schema_sql,
-};
+pub use table::schema::{Initialised, init_notify_with, init_with, notify_sql, schema_sql};
 
-// These items are public for the binary and the benchmark. They have been released, so they must not be removed.
-#[doc(hidden)]
-pub use {
-    crate::compat::check::Suggestion,
-    crate::compat::event::{Claimed, Confirmed, Look, LostClaim, Scope},
+pub(crate) use {
     append::enqueue,
     claim::batch::{Chain, Left},
     claim::lease::Claim,
     inspect::{Grants, Inspector, Kind as EventKind, Onlooker, Plan, Sees, ServerFacts},
     listen::Listener,
-    operate::{DEPTH_MAX, KEYS_MAX, PURGEABLE, RETRYABLE, SKIPPABLE, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS},
+    operate::{DEPTH_MAX, KEYS_MAX, PURGEABLE, SKIPPABLE, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS},
     settle::late::Late,
     settle::{Settled, Unsettled},
-    table::advice::advice,
 };
 
 pub(crate) use claim::batch::{
@@ -83,7 +76,7 @@ pub(crate) use operate::backlog::{
 };
 pub(crate) use operate::refusals::{RefusalGroup, Refusals, refusals};
 pub(crate) use operate::{
-    ChangeReport, ChangeScope, RETRY_STATUSES, ShouldContinue, SnapshotHolder, checkpoint, listed, published,
+    ChangeReport, ChangeScope, RETRYABLE, ShouldContinue, SnapshotHolder, checkpoint, listed, published,
     purge, retry, skip, with_new_causes,
 };
 pub(crate) use settle::{confirms, late::LateConfirm, late::write_confirms};
@@ -92,7 +85,6 @@ pub(crate) use store::{ClaimResult, Store};
 /// The PostgreSQL client whose transactions [`append`] takes. Use this re-export to be sure of a matching version.
 pub use postgres;
 
-use crate::config::url::database::DatabaseAddress;
 use claim::timeouts::TimeoutLimit;
 use operate::erase::Cues;
 use pool::{Pool, PooledSession};
@@ -124,15 +116,6 @@ impl std::fmt::Debug for Outbox {
 }
 
 impl Outbox {
-    /// Makes an outbox from two parts of a [`Config`](config::Config). Every other setting has its default.
-    ///
-    /// This outbox knows neither the routes nor `retention`, so its [`audit`](Self::audit) judges events by the default
-    /// route and may report the wrong ones as missing. Prefer [`Outbox::with`].
-    #[doc(hidden)]
-    pub fn new(database: Database, claim: config::Claim) -> Self {
-        Self::with(&Settings { database, ..claim.over(Settings::defaults()) })
-    }
-
     /// Makes an outbox with the settings of a relay, routes included. A session is opened when one is first needed.
     pub fn with(settings: &Settings) -> Self {
         Self {
@@ -151,21 +134,6 @@ impl Outbox {
     pub fn table(&self) -> &TableName {
         &self.database.table
     }
-}
-
-/// Checks a database URL without connecting. `fallbacks` supply the values that the URL leaves out.
-///
-/// # Errors
-/// The URL is invalid. The error says why, and quotes no part of the URL.
-#[doc(hidden)]
-pub fn check_url(url: &str, fallbacks: &[Fallback]) -> std::result::Result<(), String> {
-    DatabaseAddress::parse(url, fallbacks).map(|_| ())
-}
-
-/// Returns the database servers that the configuration names, as `host:port/database`.
-#[doc(hidden)]
-pub fn describe(database: &Database) -> String {
-    config::url::database::describe(database)
 }
 
 #[cfg(test)]

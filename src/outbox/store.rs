@@ -11,8 +11,8 @@ use crate::policy::Settlement;
 use super::inspect::{Announcement, Conditions, Meeting, Peers};
 use super::lend::Task;
 use super::operate::erase::Cue;
-use super::settle::{self, Settling, late};
-use super::{Batch, Claim, ClaimRequest, Late, LateConfirm, Lease, Outbox, Settled};
+use super::settle::{self, Settling};
+use super::{Batch, Claim, ClaimRequest, Late, LateConfirm, Lease, Outbox, Settled, write_confirms};
 
 /// The result of claiming.
 pub(crate) struct ClaimResult<C> {
@@ -137,7 +137,7 @@ impl Store for Outbox {
     }
 
     fn write_late(&mut self, due: Vec<LateConfirm>, is_cancelled: &dyn Fn() -> bool) -> Option<Result<Late>> {
-        self.lend_pool_and_wait(move |outbox| late::write_confirms(outbox, &due), is_cancelled)
+        self.lend_pool_and_wait(move |outbox| write_confirms(outbox, &due), is_cancelled)
     }
 
     fn meet_peers(

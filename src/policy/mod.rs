@@ -29,23 +29,11 @@ mod rules;
 use std::time::Duration;
 
 use crate::config::Settings;
-use crate::event::Attempt;
-use crate::event::Outcome;
-use crate::event::Reason;
-use crate::event::Row;
-use crate::event::last_error;
+use crate::event::last_error::{self, MissingConfirm};
+use crate::event::{Outcome, Reason, Row};
 
-#[doc(hidden)]
-pub use crate::compat::event::{end, goes_alone, is_risky, settlement};
-#[doc(inline)]
 pub use crate::confirm::Receipt;
-#[doc(hidden)]
-pub use crate::event::last_error::{
-    RESENT, RETRIED, UNCONFIRMED, may_be_duplicate, unconfirmed_in_a_row, was_retried, was_sent_again,
-};
-pub(crate) use rules::{SUSPECT_AFTER, end_unsent, is_suspect};
-#[doc(hidden)]
-pub use rules::{frees_key, frees_key_when_written, unwritten};
+pub(crate) use rules::{SUSPECT_AFTER, end_unsent, frees_key, frees_key_when_written, is_suspect, unwritten};
 
 /// An event backs off once this many attempts in a row have ended without a confirm. The exception is an attempt on a
 /// lost connection that carried other messages too, because any of those messages may have caused the loss.
@@ -102,13 +90,13 @@ impl Settlement {
 }
 
 /// Decides what is written into the event's row after this attempt.
-pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settlement {
+pub(crate) fn decide(event: &Row, outcome: Outcome, config: &Settings) -> Settlement {
     let fail_count = event.fail_count;
     let before = event.last_error.as_deref();
     let text = |why| last_error::keeping_in_doubt_mark(before, why);
-    match attempt.outcome {
+    match outcome {
         Outcome::Confirmed(receipt) => Settlement::Published(receipt),
-        Outcome::Refused(why) if attempt.reason == Some(Reason::Unroutable) => {
+        Outcome::Refused(Reason::Unroutable, why) => {
             let blank = config.routing.route(&event.event_type).diverting_blank(event);
             let why = match blank {
                 Some(column) => last_error::diverted(&why, column),
@@ -116,18 +104,22 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
             };
             refused(fail_count, text(why), config)
         }
-        Outcome::Refused(why) => refused(fail_count, text(why), config),
+        Outcome::Refused(_, why) => refused(fail_count, text(why), config),
         // A nack is back-pressure from the broker. It does not raise `fail_count`, so it never makes an event DEAD. The
         // back-off doubles with each nack, because a queue may stay full for hours.
-        Outcome::Busy(why) => {
+        Outcome::Nacked { .. } => {
             let backoff = event.last_backoff.saturating_mul(2).max(backoff(fail_count, config));
             // A DEAD row that was set to WAITING by hand still has its count, at which a FAILED row would die.
             let fail_count = fail_count.min(config.max_failures.saturating_sub(1));
-            Settlement::Failed { fail_count, backoff: backoff.min(config.backoff_max), reason: text(why) }
+            Settlement::Failed {
+                fail_count,
+                backoff: backoff.min(config.backoff_max),
+                reason: text(last_error::nacked()),
+            }
         }
         Outcome::Invalid(why) => Settlement::Dead { fail_count, reason: text(why) },
-        Outcome::Unknown(why) => decide_unconfirmed(before, &why, attempt.is_shared, config),
-        Outcome::Unsent if attempt.has_expired => rules::expired(event, "expired_at"),
+        Outcome::Unknown { why, is_shared } => decide_unconfirmed(before, &why, is_shared, config),
+        Outcome::Expired => rules::expired(event, "expired_at"),
         Outcome::Unsent => Settlement::Released,
     }
 }
@@ -136,14 +128,19 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
 /// not raised, and the text in `last_error` makes the next send carry the header `x-outboxd-possible-duplicate`.
 ///
 /// `before` is the row's present `last_error`. `is_shared` is true if other messages were in flight too.
-fn decide_unconfirmed(before: Option<&str>, why: &str, is_shared: bool, config: &Settings) -> Settlement {
+fn decide_unconfirmed(
+    before: Option<&str>,
+    why: &MissingConfirm,
+    is_shared: bool,
+    config: &Settings,
+) -> Settlement {
     // A timeout points to the destination and not to the event, which may have been its probe for hours. So a timeout
     // causes no back-off, and the count starts again at the first attempt that ends in another way.
-    let is_timeout = last_error::is_timeout(why);
+    let is_timeout = why.is_timeout();
     // An alarm is no event's fault, so its attempts must not add up to a back-off, either now or afterwards.
-    let met_alarm = last_error::is_alarm(why) || before.is_some_and(last_error::is_alarm);
+    let met_alarm = why.is_alarm() || last_error::met_alarm(before);
     let starts_again = met_alarm || (last_error::timed_out(before) && !is_timeout);
-    let in_a_row = if starts_again { 1 } else { unconfirmed_in_a_row(before).saturating_add(1) };
+    let in_a_row = if starts_again { 1 } else { last_error::unconfirmed_in_a_row(before).saturating_add(1) };
 
     // If several messages were in flight when the connection was lost, any of them may have caused the loss, so none
     // backs off. They are resent at once in smaller groups, until the one that breaks the connection is in flight
@@ -155,7 +152,7 @@ fn decide_unconfirmed(before: Option<&str>, why: &str, is_shared: bool, config: 
     let least = Duration::from_secs(in_a_row.min(10).into());
     Settlement::Unconfirmed {
         backoff: backs_off.then(|| backoff(in_a_row - BACKOFF_AFTER + 1, config).max(least)),
-        reason: last_error::unconfirmed(in_a_row, why),
+        reason: last_error::unconfirmed(in_a_row, &why.text()),
     }
 }
 

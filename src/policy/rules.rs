@@ -42,12 +42,12 @@ pub(super) fn expired(event: &Row, limit: &str) -> Settlement {
 }
 
 /// Returns whether the next event with this ordering key may be sent at once, before this settlement is committed.
-pub fn frees_key(settlement: &Settlement) -> bool {
+pub(crate) fn frees_key(settlement: &Settlement) -> bool {
     matches!(settlement, Settlement::Published(_) | Settlement::Expired { .. })
 }
 
 /// Returns whether the next event with this ordering key may be sent once this settlement is committed.
-pub fn frees_key_when_written(settlement: &Settlement, on_dead: OnDead) -> bool {
+pub(crate) fn frees_key_when_written(settlement: &Settlement, on_dead: OnDead) -> bool {
     // With `OnDead::Skip`, the next event of the key may follow a DEAD event, but only after DEAD is committed. If that
     // commit is lost, the event is tried again, and its successor must not have overtaken it.
     frees_key(settlement) || (on_dead == OnDead::Skip && matches!(settlement, Settlement::Dead { .. }))
@@ -65,7 +65,7 @@ pub(crate) fn is_suspect(event: &Event) -> bool {
 /// Returns the settlement for an event that the broker has confirmed, but whose update to PUBLISHED the table rejects.
 /// The settlement records `why` in `last_error`. It has no back-off, because a back-off would hold up later events with
 /// the same ordering key.
-pub fn unwritten(why: &str) -> Settlement {
+pub(crate) fn unwritten(why: &str) -> Settlement {
     Settlement::Unconfirmed { backoff: None, reason: last_error::unwritten(why) }
 }
 

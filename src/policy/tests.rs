@@ -1,13 +1,33 @@
 //! Tests which settlement each outcome leads to.
 
 use super::*;
-use crate::config::{OnDead, Retry};
+use crate::config::OnDead;
 use crate::confirm::{Ledger, Verdict};
 use crate::event::Event;
-use crate::event::last_error::in_doubt;
+use crate::event::last_error::{in_doubt, may_be_duplicate, nacked, unconfirmed_in_a_row};
 
-const RETRY: Retry =
-    Retry { max_failures: 3, backoff_base: Duration::from_secs(30), backoff_max: Duration::from_secs(100) };
+const NACKED: Outcome = Outcome::Nacked { is_slow: false };
+
+/// Returns settings with which the third failure makes an event DEAD, and the back-off grows from 30 s to 100 s.
+fn settings() -> Settings {
+    Settings { backoff_max: Duration::from_secs(100), ..Settings::defaults() }
+}
+
+fn settlement(event: &Event, outcome: Outcome) -> Settlement {
+    decide(&event.clone().into(), outcome, &settings())
+}
+
+fn end(event: &Event) -> Option<Settlement> {
+    end_unsent(&event.clone().into(), &settings())
+}
+
+fn refusal() -> Outcome {
+    Outcome::refused(Reason::Other, "why")
+}
+
+fn lost() -> MissingConfirm {
+    MissingConfirm::ConnectionLost("reset".into())
+}
 
 fn event(fail_count: u32, last_error: Option<&str>) -> Event {
     Event {
@@ -23,6 +43,10 @@ fn failed(fail_count: u32, backoff_s: u64) -> Settlement {
     Settlement::Failed { fail_count, backoff, reason: "why".into() }
 }
 
+fn backs_off_after_nack(fail_count: u32, backoff_s: u64) -> Settlement {
+    Settlement::Failed { fail_count, backoff: Duration::from_secs(backoff_s), reason: nacked() }
+}
+
 fn dead(fail_count: u32) -> Settlement {
     Settlement::Dead { fail_count, reason: "why".into() }
 }
@@ -31,18 +55,18 @@ fn dead(fail_count: u32) -> Settlement {
 fn each_outcome_leads_to_the_expected_settlement() {
     let why = || "why".to_string();
     let cases = [
-        ("first refusal", 0, Outcome::Refused(why()), failed(1, 30)),
-        ("second refusal doubles", 1, Outcome::Refused(why()), failed(2, 60)),
-        ("the last refusal makes the event DEAD", 2, Outcome::Refused(why()), dead(3)),
-        ("beyond the limit", 7, Outcome::Refused(why()), dead(8)),
-        ("a nack backs off, uncounted", 0, Outcome::Busy(why()), failed(0, 30)),
-        ("a nack after refusals", 2, Outcome::Busy(why()), failed(2, 60)),
-        ("a nack at the limit", 3, Outcome::Busy(why()), failed(2, 100)),
+        ("first refusal", 0, refusal(), failed(1, 30)),
+        ("second refusal doubles", 1, refusal(), failed(2, 60)),
+        ("the last refusal makes the event DEAD", 2, refusal(), dead(3)),
+        ("beyond the limit", 7, refusal(), dead(8)),
+        ("a nack backs off, uncounted", 0, NACKED, backs_off_after_nack(0, 30)),
+        ("a nack after refusals", 2, NACKED, backs_off_after_nack(2, 60)),
+        ("a nack at the limit", 3, NACKED, backs_off_after_nack(2, 100)),
         ("invalid dies at once, uncounted", 0, Outcome::Invalid(why()), dead(0)),
         ("unsent", 2, Outcome::Unsent, Settlement::Released),
     ];
     for (name, fail_count, outcome, expected) in cases {
-        assert_eq!(settlement(&event(fail_count, None), outcome, &RETRY), expected, "{name}");
+        assert_eq!(settlement(&event(fail_count, None), outcome), expected, "{name}");
     }
 }
 
@@ -52,7 +76,7 @@ fn a_confirmed_event_is_settled_as_published_with_its_receipt() {
     ledger.sent(());
     let (_, verdict) = ledger.ack(1, false).remove(0);
     let Verdict::Confirmed(receipt) = verdict else { panic!("{verdict:?}") };
-    let published = settlement(&event(2, None), Outcome::Confirmed(receipt.clone()), &RETRY);
+    let published = settlement(&event(2, None), Outcome::Confirmed(receipt.clone()));
     assert_eq!((published.receipt(), dead(1).receipt()), (Some(&receipt), None));
     assert_eq!(published, Settlement::Published(receipt));
 }
@@ -61,29 +85,27 @@ fn a_confirmed_event_is_settled_as_published_with_its_receipt() {
 fn a_nack_backs_off_for_longer_each_time() {
     for (last_s, expected_s) in [(0, 30), (20, 40), (45, 90), (70, 100)] {
         let event = Event { last_backoff: Duration::from_secs(last_s), ..event(0, None) };
-        let settled = settlement(&event, Outcome::Busy("why".into()), &RETRY);
-        assert_eq!(settled, failed(0, expected_s), "{last_s}");
+        let settled = settlement(&event, NACKED);
+        assert_eq!(settled, backs_off_after_nack(0, expected_s), "{last_s}");
     }
 }
 
 #[test]
 fn with_max_failures_1_a_failure_makes_an_event_dead_but_a_nack_does_not() {
-    let retry = Retry { max_failures: 1, ..RETRY };
-    assert_eq!(settlement(&event(0, None), Outcome::Refused("why".into()), &retry), dead(1));
-    assert_eq!(settlement(&event(0, None), Outcome::Busy("why".into()), &retry), failed(0, 30));
+    let settings = Settings { max_failures: 1, ..settings() };
+    assert_eq!(decide(&event(0, None).into(), refusal(), &settings), dead(1));
+    assert_eq!(decide(&event(0, None).into(), NACKED, &settings), backs_off_after_nack(0, 30));
 }
 
 #[test]
 fn an_event_backs_off_from_its_third_consecutive_unconfirmed_attempt() {
     let mut event = event(0, None);
-    assert!(!goes_alone(&event));
     for (in_a_row, backoff_s) in [(1, None), (2, None), (3, Some(30)), (4, Some(60)), (5, Some(100))] {
-        let settled = settlement(&event, Outcome::Unknown("connection lost".into()), &RETRY);
+        let settled = settlement(&event, Outcome::unknown(lost()));
         let Settlement::Unconfirmed { backoff, reason } = settled else { panic!("{settled:?}") };
         assert_eq!(unconfirmed_in_a_row(Some(&reason)), in_a_row);
         assert_eq!(backoff, backoff_s.map(Duration::from_secs), "{in_a_row}");
         event.last_error = Some(reason);
-        assert!(goes_alone(&event), "{in_a_row}");
     }
     for other in [None, Some(""), Some("NO_ROUTE"), Some("unconfirmed xx: y")] {
         assert_eq!(unconfirmed_in_a_row(other), 0, "{other:?}");
@@ -93,10 +115,7 @@ fn an_event_backs_off_from_its_third_consecutive_unconfirmed_attempt() {
 #[test]
 fn an_event_does_not_back_off_after_losing_a_connection_that_other_events_also_used() {
     let row = Row::from(event(0, Some("unconfirmed x7: connection lost: reset")));
-    let shared = Attempt {
-        is_shared: true,
-        ..Attempt::unknown(&last_error::MissingConfirm::ConnectionLost("reset".into()))
-    };
+    let shared = Outcome::Unknown { why: lost(), is_shared: true };
     let expected = "unconfirmed x8: connection lost: reset; it may have been delivered and is sent again";
     assert_eq!(
         decide(&row, shared, &Settings::defaults()),
@@ -106,13 +125,16 @@ fn an_event_does_not_back_off_after_losing_a_connection_that_other_events_also_u
 
 #[test]
 fn an_alarm_causes_no_back_off_and_does_not_count_towards_a_later_one() {
-    let (alarm, lost) = ("the broker blocks publishers (low on memory)", "connection lost: reset");
-    for (before, why) in [(alarm, alarm), (lost, alarm), (alarm, lost)] {
-        let event = event(0, Some(&last_error::unconfirmed(5, before)));
-        let reason = last_error::unconfirmed(1, why);
+    let alarm = || MissingConfirm::Alarm("the broker blocks publishers (low on memory)".into());
+    let lost_during_alarm = MissingConfirm::LostDuringAlarm("reset".into());
+    for (before, why) in
+        [(alarm(), alarm()), (lost(), alarm()), (alarm(), lost()), (lost(), lost_during_alarm)]
+    {
+        let event = event(0, Some(&last_error::unconfirmed(5, &before.text())));
+        let reason = last_error::unconfirmed(1, &why.text());
         assert!(!last_error::timed_out(Some(&reason)), "no destination is in doubt");
         assert_eq!(
-            settlement(&event, Outcome::Unknown(why.into()), &RETRY),
+            settlement(&event, Outcome::unknown(why)),
             Settlement::Unconfirmed { backoff: None, reason }
         );
     }
@@ -120,11 +142,12 @@ fn an_alarm_causes_no_back_off_and_does_not_count_towards_a_later_one() {
 
 #[test]
 fn timeouts_cause_no_back_off_and_do_not_count_towards_a_later_one() {
-    let probe = event(0, Some(&last_error::unconfirmed(11, last_error::HAD_TO_GO_ON)));
-    for (why, in_a_row) in [(last_error::HAD_TO_GO_ON, 12), ("connection lost: reset", 1)] {
+    let probe = event(0, Some(&last_error::unconfirmed(11, &MissingConfirm::HadToGoOn.text())));
+    for (why, in_a_row) in [(MissingConfirm::HadToGoOn, 12), (lost(), 1)] {
+        let reason = last_error::unconfirmed(in_a_row, &why.text());
         assert_eq!(
-            settlement(&probe, Outcome::Unknown(why.into()), &RETRY),
-            Settlement::Unconfirmed { backoff: None, reason: last_error::unconfirmed(in_a_row, why) }
+            settlement(&probe, Outcome::unknown(why)),
+            Settlement::Unconfirmed { backoff: None, reason }
         );
     }
 }
@@ -148,17 +171,17 @@ fn an_event_is_suspected_of_breaking_the_connection_after_three_lost_connections
 #[test]
 fn an_event_past_its_deadline_or_failure_limit_becomes_expired_or_dead_without_being_sent() {
     let sendable = event(2, Some("NO_ROUTE"));
-    assert_eq!(end(&sendable, &RETRY), None);
+    assert_eq!(end(&sendable), None);
     let alive = Event { expires_in: Some(Duration::from_millis(1)), ..sendable.clone() };
-    assert_eq!(end(&alive, &RETRY), None);
+    assert_eq!(end(&alive), None);
     let expired = Event { expires_in: Some(Duration::ZERO), ..sendable.clone() };
-    assert!(matches!(end(&expired, &RETRY), Some(Settlement::Expired { .. })));
+    assert!(matches!(end(&expired), Some(Settlement::Expired { .. })));
     let old = Event { over_max_age: true, ..sendable.clone() };
-    assert!(matches!(end(&old, &RETRY), Some(Settlement::Expired { .. })));
+    assert!(matches!(end(&old), Some(Settlement::Expired { .. })));
     let exhausted = Event { fail_count: 3, ..sendable.clone() };
-    assert_eq!(end(&exhausted, &RETRY), Some(Settlement::Dead { fail_count: 3, reason: "NO_ROUTE".into() }));
+    assert_eq!(end(&exhausted), Some(Settlement::Dead { fail_count: 3, reason: "NO_ROUTE".into() }));
     let waiting = Event { fail_count: 3, failed: false, ..sendable };
-    assert_eq!(end(&waiting, &RETRY), None);
+    assert_eq!(end(&waiting), None);
 }
 
 #[test]
@@ -190,14 +213,14 @@ fn a_key_is_unblocked_only_when_its_event_is_published_expired_or_dead_under_on_
 
 #[test]
 fn backoff_never_overflows() {
-    let retry = Retry { max_failures: 1000, ..RETRY }.over(Settings::defaults());
-    assert_eq!(backoff(u32::MAX, &retry), retry.backoff_max);
-    assert_eq!(backoff(0, &retry), retry.backoff_base);
+    let settings = settings();
+    assert_eq!(backoff(u32::MAX, &settings), settings.backoff_max);
+    assert_eq!(backoff(0, &settings), settings.backoff_base);
 }
 
 #[test]
-fn an_event_resent_by_hand_may_be_a_duplicate_but_is_not_sent_alone() {
-    for (last_error, duplicate, alone) in [
+fn an_event_resent_by_hand_may_be_a_duplicate_but_does_not_count_as_unconfirmed() {
+    for (last_error, duplicate, is_unconfirmed) in [
         (None, false, false),
         (Some("312 NO_ROUTE"), false, false),
         (Some("retried by hand; was DEAD: 312 NO_ROUTE"), false, false),
@@ -209,7 +232,7 @@ fn an_event_resent_by_hand_may_be_a_duplicate_but_is_not_sent_alone() {
         (Some(&in_doubt("NO_ROUTE")), true, false),
     ] {
         assert_eq!(may_be_duplicate(last_error), duplicate, "{last_error:?}");
-        assert_eq!(goes_alone(&event(0, last_error)), alone, "{last_error:?}");
+        assert_eq!(unconfirmed_in_a_row(last_error) > 0, is_unconfirmed, "{last_error:?}");
     }
 }
 
@@ -222,25 +245,22 @@ fn last_error_keeps_the_duplicate_mark_until_a_confirm() {
         | Settlement::Expired { reason } => reason,
         other => panic!("{other:?}"),
     };
-    for first in [Outcome::Busy(last_error::nacked()), Outcome::Unknown(why())] {
+    for first in [NACKED, Outcome::unknown(lost())] {
         let mut event = event(0, None);
         let (Settlement::Failed { reason: note, .. } | Settlement::Unconfirmed { reason: note, .. }) =
-            settlement(&event, first, &RETRY)
+            settlement(&event, first)
         else {
             panic!("the settlement is neither Failed nor Unconfirmed")
         };
-        for outcome in [Outcome::Refused(why()), Outcome::Busy(why()), Outcome::Invalid(why())] {
+        for outcome in [refusal(), Outcome::Invalid(why())] {
             event.last_error = Some(note.clone());
-            let note = reason(settlement(&event, outcome, &RETRY));
+            let note = reason(settlement(&event, outcome));
             assert_eq!(note, in_doubt("why"));
             event.last_error = Some(note.clone());
-            assert_eq!(
-                reason(settlement(&event, Outcome::Refused(why()), &RETRY)),
-                note,
-                "the mark is not repeated"
-            );
+            assert_eq!(reason(settlement(&event, refusal())), note, "the mark is not repeated");
         }
+        assert!(may_be_duplicate(Some(&reason(settlement(&event, NACKED)))));
         event.expires_in = Some(Duration::ZERO);
-        assert!(may_be_duplicate(Some(&reason(end(&event, &RETRY).unwrap()))));
+        assert!(may_be_duplicate(Some(&reason(end(&event).unwrap()))));
     }
 }

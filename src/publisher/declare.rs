@@ -10,7 +10,7 @@ use crate::error::finding::Finding;
 use crate::error::{Kind, Result};
 use crate::event::Reason;
 use crate::message::Message;
-use crate::route::ExchangeType;
+use crate::route::Declare;
 
 use super::amiquip::convert::{ACCESS_REFUSED, ChannelError, Closed, PRECONDITION_FAILED};
 use super::{Job, LookupResult, Session, lost};
@@ -53,7 +53,7 @@ impl Session {
         &self,
         in_flight: &[Job],
         error: &ChannelError,
-    ) -> Option<(String, ExchangeType)> {
+    ) -> Option<(String, Declare)> {
         let is_gone =
             |message: &&Message| error.reason() == Reason::NoExchange && error.is_about(&message.exchange);
         let mut messages = in_flight.iter().map(|job| &job.message).filter(is_gone);
@@ -61,7 +61,7 @@ impl Session {
     }
 
     /// Declares an exchange that the broker has reported as missing, and caches the result.
-    pub(super) fn declare_exchange(&mut self, exchange: &str, kind: ExchangeType) -> Result<LookupResult> {
+    pub(super) fn declare_exchange(&mut self, exchange: &str, kind: Declare) -> Result<LookupResult> {
         self.exchanges.known.remove(exchange);
         let denied =
             ChannelError { code: ACCESS_REFUSED, text: format!("probably ACCESS_REFUSED, but {UNREPORTED}") };
@@ -84,7 +84,7 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the connection is lost.
-    pub(crate) fn declare_denial(&mut self, exchange: &str, kind: ExchangeType) -> Result<Option<Finding>> {
+    pub(crate) fn declare_denial(&mut self, exchange: &str, kind: Declare) -> Result<Option<Finding>> {
         // Another product might accept the invalid declare, and create the exchange.
         if self.broker().product != "RabbitMQ" {
             return Ok(None);
@@ -105,11 +105,7 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the connection is lost.
-    pub(crate) fn exchange_difference(
-        &mut self,
-        exchange: &str,
-        kind: ExchangeType,
-    ) -> Result<Option<String>> {
+    pub(crate) fn exchange_difference(&mut self, exchange: &str, kind: Declare) -> Result<Option<String>> {
         if self.find_exchange(exchange)? != LookupResult::Found {
             return Ok(None);
         }
@@ -122,7 +118,7 @@ impl Session {
         Ok(refusal.filter(|error| error.code == PRECONDITION_FAILED).map(|error| error.to_string()))
     }
 
-    fn type_to_declare(&self, message: &Message) -> Option<ExchangeType> {
+    fn type_to_declare(&self, message: &Message) -> Option<Declare> {
         self.config.routing.type_to_declare(&message.exchange, &message.event_type)
     }
 

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::event::Outcome;
+use crate::event::Reason;
 use crate::event::last_error::MissingConfirm;
-use crate::event::{Attempt, Reason};
 
 use super::amiquip::convert::ChannelError;
 use super::preflight::ExchangeCache;
@@ -92,9 +92,9 @@ impl Dispatcher {
 
     /// Takes the result of a check made before sending, such as whether the job's exchange exists, and returns whether
     /// the job may be sent. If the check gave a `failure`, that is reported as the job's outcome.
-    pub(super) fn admit_or_fail(&mut self, id: JobId, failure: Option<Attempt>) -> bool {
-        let Some(attempt) = failure else { return true };
-        self.results.push_back(JobResult::Attempt(id, attempt));
+    pub(super) fn admit_or_fail(&mut self, id: JobId, failure: Option<Outcome>) -> bool {
+        let Some(outcome) = failure else { return true };
+        self.results.push_back(JobResult::Outcome(id, outcome));
         false
     }
 
@@ -174,45 +174,45 @@ impl Dispatcher {
     }
 
     /// Records the outcome of a job that a worker has taken and not published.
-    pub(super) fn record_skipped(&mut self, id: JobId, attempt: Attempt) {
+    pub(super) fn record_skipped(&mut self, id: JobId, outcome: Outcome) {
         // No answer will come for this job, so the next one has to test the new connection.
         if self.first_job == FirstJob::InFlight(id) {
             self.first_job = FirstJob::Unsent;
         }
-        self.record_outcome(id, attempt);
+        self.record_outcome(id, outcome);
     }
 
     /// Records the outcomes of jobs that the broker has acked, nacked or returned.
-    pub(super) fn record_answers(&mut self, attempts: Vec<(JobId, Attempt)>) {
+    pub(super) fn record_answers(&mut self, outcomes: Vec<(JobId, Outcome)>) {
         self.first_job = FirstJob::Answered;
-        if attempts.iter().any(|(_, attempt)| matches!(attempt.outcome, Outcome::Confirmed(_))) {
+        if outcomes.iter().any(|(_, outcome)| matches!(outcome, Outcome::Confirmed(_))) {
             self.probes.values_mut().for_each(|has_other_confirm| *has_other_confirm = true);
         }
-        for (id, attempt) in attempts {
-            self.record_outcome(id, attempt);
+        for (id, outcome) in outcomes {
+            self.record_outcome(id, outcome);
         }
     }
 
     /// Records a job's outcome, unless the job already has one. If the relay has stopped waiting for the job, an ack is
     /// still reported, as a late confirm, and any other outcome is dropped unless it ends a probe.
-    pub(super) fn record_outcome(&mut self, id: JobId, attempt: Attempt) {
+    pub(super) fn record_outcome(&mut self, id: JobId, outcome: Outcome) {
         let was_probe = self.probes.remove(&id).is_some();
         if self.outstanding.remove(&id) {
-            self.results.push_back(JobResult::Attempt(id, attempt));
+            self.results.push_back(JobResult::Outcome(id, outcome));
         } else if was_probe {
-            self.results.push_back(JobResult::ProbeEnded(id, attempt));
+            self.results.push_back(JobResult::ProbeEnded(id, outcome));
         } else if self.late.remove(&id) {
-            if let Outcome::Confirmed(receipt) = attempt.outcome {
+            if let Outcome::Confirmed(receipt) = outcome {
                 self.results.push_back(JobResult::Late(id, receipt));
             }
         }
     }
 
-    /// Reports `attempt` as the outcome of a probe, so that its claim can commit. The probe itself keeps waiting for
+    /// Reports `outcome` as the outcome of a probe, so that its claim can commit. The probe itself keeps waiting for
     /// its confirm.
-    pub(super) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {
+    pub(super) fn stop_waiting_for_probe(&mut self, id: JobId, outcome: Outcome) {
         if self.is_probing(id) && self.outstanding.remove(&id) {
-            self.results.push_back(JobResult::Attempt(id, attempt));
+            self.results.push_back(JobResult::Outcome(id, outcome));
         }
     }
 
@@ -231,7 +231,7 @@ impl Dispatcher {
         // memory or disk alarm.
         self.first_job = FirstJob::Answered;
         exchanges.remember_refusal(&job.message, error);
-        self.record_outcome(job.id, job.refused(Attempt::refused(error.reason(), error.to_string())));
+        self.record_outcome(job.id, job.refused(Outcome::refused(error.reason(), error.to_string())));
     }
 
     /// Queues the jobs of a closed channel again. They become suspects, to be resent in small groups on a separate
@@ -291,14 +291,13 @@ impl Dispatcher {
 
     /// Reports every job without an outcome as unknown. An ack that still arrives for one of them is reported as a
     /// late confirm. Returns a claim number: the workers must no longer publish jobs of claims below that number.
-    pub(super) fn abandon(&mut self, reason: &str) -> u64 {
+    pub(super) fn abandon(&mut self, why: &MissingConfirm) -> u64 {
         let last_claim = self.outstanding.iter().map(|id| id.claim).max();
         for id in std::mem::take(&mut self.outstanding) {
             if !self.is_probing(id) {
                 self.late.insert(id);
             }
-            let attempt = Attempt::unknown(&MissingConfirm::Abandoned(reason.into()));
-            self.results.push_back(JobResult::Attempt(id, attempt));
+            self.results.push_back(JobResult::Outcome(id, Outcome::unknown(why.clone())));
         }
         last_claim.map_or(0, |claim| claim.saturating_add(1))
     }
@@ -309,10 +308,10 @@ impl Dispatcher {
         self.is_open = false;
         self.late.clear();
         let is_shared = self.outstanding.len() > 1;
-        let attempt = Attempt { is_shared, ..Attempt::unknown(missing_confirm) };
+        let outcome = Outcome::Unknown { why: missing_confirm.clone(), is_shared };
         let ids: BTreeSet<JobId> = self.outstanding.iter().chain(self.probes.keys()).copied().collect();
         for id in ids {
-            self.record_outcome(id, attempt.clone());
+            self.record_outcome(id, outcome.clone());
         }
     }
 

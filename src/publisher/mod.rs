@@ -44,14 +44,14 @@ mod window;
 mod worker;
 
 pub(crate) use self::amiquip::client::ANSWER_LIMIT;
-pub use self::amiquip::client::BrokerInfo;
+pub(crate) use self::amiquip::client::BrokerInfo;
 pub(crate) use self::amiquip::queue_counts::QueueCounts;
 pub(crate) use nodes::NodeOrder;
 pub(crate) use open::{ConnectedNode, NodeSurvey};
 pub(crate) use preflight::LookupResult;
 pub(crate) use queue_counts::QueueState;
-pub use session::Session;
-pub use state::{Alarms, State, blocked, lost};
+pub(crate) use session::Session;
+pub(crate) use state::{Alarms, State, blocked, lost};
 pub(crate) use token_expiry::TokenExpiry;
 
 #[cfg(any(test, fuzzing))]
@@ -62,20 +62,19 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::config::url::broker::{self, BrokerAddress};
 use crate::confirm::{Ledger, Receipt, Verdict};
+use crate::event::Reason;
 use crate::event::last_error::{self, MissingConfirm};
-use crate::event::{Attempt, Reason};
 use crate::event::{Event, Outcome};
 use crate::message::{Message, POSSIBLE_DUPLICATE, expiration_ms};
 use crate::policy;
 
 /// How long [`Session::close`] should wait for the broker to acknowledge the close.
-pub const CLOSE_MAX: Duration = Duration::from_secs(2);
+pub(crate) const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 /// Identifies a job, which is one message to publish. The id names the event's outbox row, and the claim (the batch of
 /// rows that the relay took from the table) that the row belongs to.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct JobId {
+pub(crate) struct JobId {
     /// The number of the claim. A relay numbers its claims in rising order.
     pub claim: u64,
     /// The id of the event's row in the outbox table.
@@ -84,7 +83,7 @@ pub struct JobId {
 
 /// A message to publish, with the flags that decide how the message is sent.
 #[derive(Debug)]
-pub struct Job {
+pub(crate) struct Job {
     /// The claim and row that the message comes from. No two jobs on one connection may have the same id.
     pub id: JobId,
     /// The message to publish.
@@ -115,7 +114,7 @@ pub struct Job {
 impl Job {
     /// Creates an ordinary job, whose message may be in flight together with other messages on the same channel.
     /// The message's expiration counts from now.
-    pub fn new(id: JobId, message: Message) -> Self {
+    pub(crate) fn new(id: JobId, message: Message) -> Self {
         Self {
             id,
             deadline: message.expiration_ms.map(|ms| clock::after(Duration::from_millis(ms))),
@@ -152,15 +151,15 @@ impl Job {
     /// Prepares the job to be published now, by taking the time that it has waited off its message's expiration.
     /// Returns the job's outcome instead if it must not be published: its deadline has passed, or the relay has stopped
     /// waiting for the claims below `abandoned_below`.
-    fn prepare(&mut self, abandoned_below: u64) -> Result<(), Attempt> {
+    fn prepare(&mut self, abandoned_below: u64) -> Result<(), Outcome> {
         if self.id.claim < abandoned_below {
-            return Err(Attempt::UNSENT);
+            return Err(Outcome::Unsent);
         }
         let Some(deadline) = self.deadline else { return Ok(()) };
         let left = deadline.saturating_duration_since(clock::now());
         if left.is_zero() {
             // The row has to record that an earlier copy may be in a queue. A later claim then finds it expired.
-            return Err(if self.was_nacked || self.in_doubt { self.cancelled() } else { Attempt::EXPIRED });
+            return Err(if self.was_nacked || self.in_doubt { self.cancelled() } else { Outcome::Expired });
         }
         self.message.expiration_ms = expiration_ms(left);
         Ok(())
@@ -176,14 +175,13 @@ impl Job {
     /// Returns the outcome for a message that the broker did not accept, given that failure as `refusal`. If the
     /// message was published before and that copy may be in a queue, a note is added to the error text. The text is
     /// stored in the row, so the next attempt is known to be a possible duplicate.
-    fn refused(&self, mut refusal: Attempt) -> Attempt {
+    fn refused(&self, mut refusal: Outcome) -> Outcome {
         // An exchange or a binding may have been deleted after the first publish, so with these two errors the first
         // copy may be in a queue. Any other error, such as a message that is too large, would have stopped the first
         // copy too.
-        let lost_its_route = matches!(refusal.reason, Some(Reason::Unroutable | Reason::NoExchange));
-        let may_have_arrived = self.was_nacked || (self.in_doubt && lost_its_route);
-        if may_have_arrived {
-            if let Outcome::Refused(why) = &mut refusal.outcome {
+        if let Outcome::Refused(reason, why) = &mut refusal {
+            let lost_its_route = matches!(reason, Reason::Unroutable | Reason::NoExchange);
+            if self.was_nacked || (self.in_doubt && lost_its_route) {
                 *why = last_error::in_doubt(why);
             }
         }
@@ -191,13 +189,13 @@ impl Job {
     }
 
     /// Returns the outcome of this job if it is cancelled while it waits to be published or published again.
-    fn cancelled(&self) -> Attempt {
+    fn cancelled(&self) -> Outcome {
         if self.was_nacked {
-            worker::attempt(self, Verdict::Nacked)
+            worker::outcome(self, Verdict::Nacked)
         } else if self.in_doubt {
-            Attempt::unknown(&MissingConfirm::ChannelClosed)
+            Outcome::unknown(MissingConfirm::ChannelClosed)
         } else {
-            Attempt::UNSENT
+            Outcome::Unsent
         }
     }
 }
@@ -205,44 +203,26 @@ impl Job {
 /// A result that the publisher reports to the relay.
 #[derive(Debug)]
 pub(crate) enum JobResult {
-    /// The outcome of a job, with its reason. Each job gets exactly one.
-    Attempt(JobId, Attempt),
-    /// The broker confirmed a job after the relay had stopped waiting and the outcome was reported as unknown.
-    Late(JobId, Receipt),
-    /// A probe has ended with this outcome, after its claim had stopped waiting for it.
-    ProbeEnded(JobId, Attempt),
-}
-
-/// A result that [`Session::wait`] returns.
-#[derive(Debug)]
-#[doc(alias = "PublishResult")]
-pub enum News {
     /// The outcome of a job. Each job gets exactly one.
     Outcome(JobId, Outcome),
     /// The broker confirmed a job after the relay had stopped waiting and the outcome was reported as unknown.
     Late(JobId, Receipt),
-}
-
-/// Checks that a broker URL is valid, without connecting.
-///
-/// # Errors
-/// Says why the URL is invalid. The text quotes no part of the URL, which may hold a password.
-pub fn check_url(text: &str) -> Result<(), String> {
-    BrokerAddress::parse(text).map(|_| ())
+    /// A probe has ended with this outcome, after its claim had stopped waiting for it.
+    ProbeEnded(JobId, Outcome),
 }
 
 /// Returns how long the broker keeps a connection whose client has gone silent, or `None` if the URL switches
 /// heartbeats off. The broker closes the connection after two missed heartbeats, and notices them within a third
 /// interval ("Detecting Dead TCP Connections with Heartbeats" in RabbitMQ's manual).
 #[doc(alias = "heartbeat_timeout")]
-pub fn cut_off(text: &str) -> Option<Duration> {
+pub(crate) fn cut_off(text: &str) -> Option<Duration> {
     let heartbeat_s = BrokerAddress::parse(text).ok()?.heartbeat_s;
     (heartbeat_s > 0).then(|| 3 * Duration::from_secs(heartbeat_s.into()))
 }
 
 /// Returns the user name in a broker URL, and whether the URL asks for TLS. The user is `None` if the login uses the
 /// client certificate instead.
-pub fn login(text: &str) -> (Option<String>, bool) {
+pub(crate) fn login(text: &str) -> (Option<String>, bool) {
     BrokerAddress::parse(text).map_or((None, false), |address| {
         let is_encrypted = address.tls.is_some();
         ((!address.external).then_some(address.user), is_encrypted)
@@ -250,12 +230,12 @@ pub fn login(text: &str) -> (Option<String>, bool) {
 }
 
 /// Returns the virtual host of a broker URL, or an empty string if the URL is invalid.
-pub fn vhost(text: &str) -> String {
+pub(crate) fn vhost(text: &str) -> String {
     BrokerAddress::parse(text).map(|address| address.vhost).unwrap_or_default()
 }
 
 /// Describes a broker URL without its credentials, as `host:port/vhost` or `host:port,host:port/vhost`.
-pub fn describe_url(text: &str) -> String {
+pub(crate) fn describe_url(text: &str) -> String {
     broker::describe(text)
 }
 

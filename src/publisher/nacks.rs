@@ -19,7 +19,7 @@ use crossbeam_channel::unbounded;
 
 use crate::confirm::Verdict;
 
-use super::worker::attempt;
+use super::worker::outcome;
 use super::{Job, Session};
 
 /// How long to wait after a nack for an ack with the same exchange and routing key, which would show that the channel
@@ -141,7 +141,7 @@ impl Session {
     pub(super) fn unless_held(&mut self, worker: u64, job: Job, verdict: &Verdict) -> Option<Job> {
         if *verdict != Verdict::Nacked {
             for held in self.nacks.acked(worker, &job) {
-                self.dispatcher.record_outcome(held.id, attempt(&held, Verdict::Nacked));
+                self.dispatcher.record_outcome(held.id, outcome(&held, Verdict::Nacked));
             }
         } else if job.probe_wait.is_none()
             && job.id.claim >= self.shared.abandoned_below.load(Ordering::Relaxed)
@@ -228,7 +228,7 @@ mod tests {
     fn nothing_is_sent_again_after_unsent_jobs_are_cancelled() {
         let (mut nacks, now) = (Nacks::default(), Instant::now());
         nacks.nacked(1, job("q"), now);
-        assert_eq!(nacks.cancel_held()[0].cancelled().reason, Some(crate::event::Reason::Nacked));
+        assert_eq!(nacks.cancel_held()[0].cancelled().reason(), Some(crate::event::Reason::Nacked));
         assert!(nacks.nacked(1, job("q"), now).is_some());
         assert!(nacks.take_due(1, now + HOLD).unwrap().is_empty());
     }

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::unbounded;
 use rayon::ThreadPoolBuilder;
 
-use crate::config::Broker;
 use crate::config::Settings;
 use crate::error::{Error, Result, Server};
 
@@ -63,10 +62,6 @@ impl Session {
     ///
     /// # Errors
     /// Fails if no node accepts the connection. The error names the broker and each node's reason, but never the URL.
-    pub fn open(config: &Broker) -> Result<Self> {
-        Self::with(&config.over(Settings::defaults()))
-    }
-
     pub(crate) fn with(config: &Settings) -> Result<Self> {
         Self::open_in(config, NodeOrder::Random)
     }
@@ -175,18 +170,18 @@ impl Session {
     }
 
     /// Returns the product name and version that the broker reported at login.
-    pub fn broker(&self) -> BrokerInfo {
+    pub(crate) fn broker(&self) -> BrokerInfo {
         let text = |name| self.client.property(name).unwrap_or_else(|| "unknown".into());
         BrokerInfo { product: text("product"), version: text("version") }
     }
 
     /// Returns the connected node as `host:port`, or `None` if the URL leads to only one node.
-    pub fn node(&self) -> Option<String> {
+    pub(crate) fn node(&self) -> Option<String> {
         self.connected_to.choice()
     }
 
     /// Closes the connection gracefully. If that takes longer than `limit`, the connection is reset instead.
-    pub fn close(mut self, limit: Duration) {
+    pub(crate) fn close(mut self, limit: Duration) {
         // If confirms are pending, the job queue is closed, so that the workers exit once they have their confirms.
         // Otherwise the workers are not stopped: closing the connection closes their idle channels too, which saves a
         // round trip.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind};
 use crate::event::last_error::MissingConfirm;
-use crate::event::{Attempt, Reason};
+use crate::event::{Outcome, Reason};
 use crate::message::{Address, FRAME_MAX, Message, check_frame};
 
 use super::amiquip::convert::{self, ACCESS_REFUSED, ChannelError, Closed, NOT_FOUND, RESOURCE_LOCKED};
@@ -33,10 +33,10 @@ impl LookupResult {
 
     /// Returns the failure to report for a message to this exchange or queue, or `None` if the message may be
     /// published.
-    pub(super) fn refusal(&self) -> Option<Attempt> {
+    pub(super) fn refusal(&self) -> Option<Outcome> {
         match self {
-            Self::Unusable(reason, why) => Some(Attempt::refused(*reason, why.to_string())),
-            Self::NotDeclared(why) => Some(Attempt::refused(Reason::NoExchange, why.to_string())),
+            Self::Unusable(reason, why) => Some(Outcome::refused(*reason, why.to_string())),
+            Self::NotDeclared(why) => Some(Outcome::refused(Reason::NoExchange, why.to_string())),
             Self::Found | Self::Hidden => None,
         }
     }
@@ -47,7 +47,7 @@ impl LookupResult {
     }
 
     fn into_result(self) -> Result<(), String> {
-        self.refusal().map(Attempt::into_text).map_or(Ok(()), Err)
+        self.refusal().map(Outcome::into_text).map_or(Ok(()), Err)
     }
 }
 
@@ -77,13 +77,13 @@ pub(super) struct ExchangeCache {
 impl ExchangeCache {
     /// Returns the failure to report for `message`, if its exchange is known to be missing or not writable, or its
     /// routing key is known to be denied.
-    pub(super) fn refusal(&self, message: &Message) -> Option<Attempt> {
+    pub(super) fn refusal(&self, message: &Message) -> Option<Outcome> {
         let of_exchange = self.known.get(&message.exchange).and_then(LookupResult::refusal);
         if of_exchange.is_some() || self.denied_topics.is_empty() {
             return of_exchange;
         }
         let error = self.denied_topics.get(&topic_of(message))?.as_ref()?;
-        Some(Attempt::refused(Reason::Denied, error))
+        Some(Outcome::refused(Reason::Denied, error))
     }
 
     /// Returns whether the broker has denied a message like this one. Such a message is sent on a separate channel,
@@ -227,35 +227,8 @@ impl Session {
         }
     }
 
-    /// Checks that messages can be published to `exchange`. The inner error is the broker's reason why they cannot.
-    /// The answer is cached for the connection; a missing exchange is checked again after
-    /// [`Session::forget_missing`].
-    ///
-    /// # Errors
-    /// Fails if the connection is lost.
-    pub fn check_exchange(&mut self, exchange: &str) -> Result<Result<(), String>, Error> {
-        self.find_exchange(exchange).map(LookupResult::into_result)
-    }
-
-    /// Checks that `queue` exists. The inner error is the broker's text if it does not. The check passes if the user
-    /// lacks the permission to ask.
-    ///
-    /// # Errors
-    /// Fails if the connection is lost.
-    pub fn check_queue(&mut self, queue: &str) -> Result<Result<(), String>, Error> {
-        Ok(self.queue_counts(queue)?.map(drop))
-    }
-
-    /// Checks a queue as [`Session::check_queue`] does, and returns its number of ready messages if the broker
-    /// reports it.
-    ///
-    /// # Errors
-    /// Fails if the connection is lost.
-    pub fn queue_depth(&mut self, queue: &str) -> Result<Result<Option<u32>, String>, Error> {
-        Ok(self.queue_counts(queue)?.map(|answer| answer.map(|counts| counts.ready)))
-    }
-
-    /// Returns the numbers of a queue's ready messages and of its consumers, if the broker reports them.
+    /// Returns the numbers of a queue's ready messages and of its consumers, if the broker reports them. The inner error
+    /// is the broker's text if the queue does not exist.
     pub(crate) fn queue_counts(&mut self, queue: &str) -> Result<Result<Option<QueueCounts>, String>, Error> {
         let mut counts = None;
         let answer = self.request_about(queue, no_queue(queue), |client| {
@@ -266,22 +239,22 @@ impl Session {
     }
 
     /// Forgets which exchanges were missing, so that the next check of such an exchange asks the broker again.
-    pub fn forget_missing(&mut self) {
+    pub(crate) fn forget_missing(&mut self) {
         self.exchanges.forget_unusable();
     }
 }
 
 /// Returns the outcome of a job that must not be sent, given the result of looking up its exchange. Returns `None` if
 /// the job may be sent. `was_open` says whether the connection was open before the lookup.
-pub(super) fn preflight_failure(found: Result<LookupResult, Error>, was_open: bool) -> Option<Attempt> {
+pub(super) fn preflight_failure(found: Result<LookupResult, Error>, was_open: bool) -> Option<Outcome> {
     match found {
         Ok(lookup) => lookup.refusal(),
         // The connection ended during the lookup, so this event's exchange name may be the cause. An unknown outcome
         // delays the event's retries if that keeps happening. But if the broker closed the connection because of its
         // limit on channels, the event is not at fault, and its job counts as unsent.
         Err(error) if was_open && !convert::names_limit(error.what()) => {
-            Some(Attempt::unknown(&MissingConfirm::ExchangeLookupFailed(error.to_string())))
+            Some(Outcome::unknown(MissingConfirm::ExchangeLookupFailed(error.to_string())))
         }
-        Err(_) => Some(Attempt::UNSENT),
+        Err(_) => Some(Outcome::Unsent),
     }
 }

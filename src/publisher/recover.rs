@@ -37,8 +37,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, unbounded};
 
-use crate::event::Attempt;
-use crate::event::last_error::{ALARM, MissingConfirm};
+use crate::event::Outcome;
+use crate::event::last_error::MissingConfirm;
 
 use super::amiquip::client::ANSWER_LIMIT;
 use super::amiquip::convert::{self, ChannelError, Closed};
@@ -54,12 +54,12 @@ const EXIT_LIMIT: Duration = Duration::from_secs(2);
 impl Session {
     /// Returns whether a late confirm may still arrive. That is a confirm for a job whose outcome was already reported
     /// as unknown, because the caller stopped waiting with [`Session::forsake`].
-    pub fn awaits_late(&self) -> bool {
+    pub(crate) fn awaits_late(&self) -> bool {
         self.dispatcher.awaits_late()
     }
 
     /// Cancels every job that waits to be published. A job that was never published gets the outcome `Unsent`. A job
-    /// that waits for a resend gets `Unknown`, or `Busy` if the broker has nacked it.
+    /// that waits for a resend gets `Unknown`, or `Nacked` if the broker has nacked it.
     pub(crate) fn cancel_unsent(&mut self) {
         self.take_back_unsent();
         let unsent_suspects =
@@ -69,9 +69,9 @@ impl Session {
 
     /// Stops waiting for confirms. Unsent jobs are cancelled, and every published job gets the outcome `Unknown` at
     /// once. If the broker still acks such a job, the ack is reported as a late confirm.
-    pub(crate) fn abandon(&mut self, reason: &str) {
+    pub(crate) fn abandon(&mut self, why: &MissingConfirm) {
         self.cancel_unsent();
-        let abandoned_below = self.dispatcher.abandon(reason);
+        let abandoned_below = self.dispatcher.abandon(why);
         self.shared.abandoned_below.fetch_max(abandoned_below, Ordering::Relaxed);
     }
 
@@ -176,8 +176,8 @@ impl Session {
     /// jobs, which may only have been waiting behind it.
     fn report_overdue(&mut self, in_flight: &[Job]) {
         let Some(job) = in_flight.first() else { return };
-        let overdue = Attempt::unknown(&MissingConfirm::Overdue);
-        self.dispatcher.record_outcome(job.id, Attempt { is_shared: true, ..overdue });
+        self.dispatcher
+            .record_outcome(job.id, Outcome::Unknown { why: MissingConfirm::Overdue, is_shared: true });
     }
 
     /// Starts a worker for each waiting probe.
@@ -225,13 +225,13 @@ impl Session {
     pub(super) fn on_connection_end(&mut self, seen: String) -> String {
         // The reason is read before the connection is killed; otherwise the client library would report the kill as
         // the reason.
-        let mut why = self.client.end_reason().map_or(seen, |error| convert::describe(&error));
-        // The broker does not read from a blocked connection, so no message is to blame if a proxy ends it.
-        if matches!(self.state, State::Blocked { .. }) {
-            why = format!("{why} ({ALARM})");
-        }
-        self.kill_connection(&MissingConfirm::ConnectionLost(why.clone()));
-        why
+        let why = self.client.end_reason().map_or(seen, |error| convert::describe(&error));
+        let missing_confirm = match self.state {
+            State::Blocked { .. } => MissingConfirm::LostDuringAlarm(why),
+            _ => MissingConfirm::ConnectionLost(why),
+        };
+        self.kill_connection(&missing_confirm);
+        missing_confirm.cause()
     }
 
     /// Resets the connection and gives every job its outcome. Confirms that the workers have already received still

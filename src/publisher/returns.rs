@@ -10,7 +10,7 @@ use amiquip::Return;
 
 use crate::confirm::Ledger;
 use crate::event::last_error;
-use crate::event::{Attempt, Reason};
+use crate::event::{Outcome, Reason};
 use crate::message::Message;
 
 use super::Job;
@@ -73,7 +73,7 @@ pub(super) fn isolate_duplicate_ids(jobs: &mut [Job]) {
 }
 
 /// Builds the outcome of a message that the broker returned. `reply` is the broker's reply text and code.
-pub(super) fn refusal(message: &Message, reply: &str) -> Attempt {
+pub(super) fn refusal(message: &Message, reply: &str) -> Outcome {
     let Message { exchange, routing_key, .. } = message;
     let text = if exchange.is_empty() {
         format!("{reply}: there is no queue \"{routing_key}\"; declare it, or route the type to an exchange")
@@ -91,7 +91,7 @@ pub(super) fn refusal(message: &Message, reply: &str) -> Attempt {
              bind a queue, or correct the route"
         )
     };
-    Attempt::refused(Reason::Unroutable, text)
+    Outcome::refused(Reason::Unroutable, text)
 }
 
 #[cfg(test)]

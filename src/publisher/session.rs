@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, select_biased};
 
-use crate::event::Attempt;
+use crate::event::Outcome;
 use crate::event::last_error::MissingConfirm;
 
 use super::amiquip::client::Client;
@@ -21,8 +21,8 @@ use super::dispatcher::Dispatcher;
 use super::nacks::Nacks;
 use super::preflight::ExchangeCache;
 use super::window::Window;
-use super::worker::{WorkerShared, WorkerUpdate, attempt};
-use super::{ConnectedNode, Job, JobId, JobResult, News, State, TokenExpiry};
+use super::worker::{WorkerShared, WorkerUpdate, outcome};
+use super::{ConnectedNode, Job, JobId, JobResult, State, TokenExpiry};
 use crate::config::Settings;
 
 /// At most this many confirm latencies are kept until [`Session::confirm_times`] collects them.
@@ -30,7 +30,7 @@ const CONFIRM_TIMES_MAX: usize = 20_000;
 
 /// A connection to the broker, with its channel workers: threads that each publish on a channel of their own.
 #[doc(alias = "Connection")]
-pub struct Session {
+pub(crate) struct Session {
     pub(super) config: Settings,
     /// The cluster node that this connection goes to.
     pub(crate) connected_to: ConnectedNode,
@@ -74,9 +74,9 @@ impl Session {
         self.send(jobs);
     }
 
-    /// Submits jobs for publishing, without first checking that their exchanges exist. [`Session::wait`] returns
+    /// Submits jobs for publishing, without first checking that their exchanges exist. [`Session::receive`] returns
     /// exactly one outcome for each job.
-    pub fn send(&mut self, mut jobs: Vec<Job>) {
+    pub(crate) fn send(&mut self, mut jobs: Vec<Job>) {
         if !self.dispatcher.is_sending() {
             self.last_update = Instant::now(); // The workers were silent because they were idle, not stuck.
         }
@@ -104,10 +104,10 @@ impl Session {
         self.start_probes();
     }
 
-    /// Reports `attempt` as the outcome of a probe, unless the probe already has an outcome. The probe keeps waiting
+    /// Reports `outcome` as the outcome of a probe, unless the probe already has an outcome. The probe keeps waiting
     /// for its confirm, and its end is reported as [`JobResult::ProbeEnded`].
-    pub(crate) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {
-        self.dispatcher.stop_waiting_for_probe(id, attempt);
+    pub(crate) fn stop_waiting_for_probe(&mut self, id: JobId, outcome: Outcome) {
+        self.dispatcher.stop_waiting_for_probe(id, outcome);
         // A suspect may have waited for the probe's outcome.
         self.dispatch();
     }
@@ -150,17 +150,6 @@ impl Session {
         }
     }
 
-    /// Waits for the next outcome or late confirm. Returns `None` when `deadline` passes, when the connection's state
-    /// changes, or when the connection is lost and every outcome has been returned.
-    pub fn wait(&mut self, deadline: Instant) -> Option<News> {
-        self.receive(deadline).and_then(|result| match result {
-            JobResult::Attempt(id, attempt) => Some(News::Outcome(id, attempt.outcome)),
-            JobResult::Late(id, receipt) => Some(News::Late(id, receipt)),
-            // Only the relay sends probes, and it calls `receive`.
-            JobResult::ProbeEnded(..) => None,
-        })
-    }
-
     /// Processes a worker's report of confirms or of its exit, then dispatches the jobs that may be sent as a result.
     pub(super) fn apply(&mut self, update: WorkerUpdate) {
         self.last_update = Instant::now();
@@ -173,12 +162,12 @@ impl Session {
 
                 let outcome = |(job, verdict): (Job, _)| {
                     self.exchanges.remember_permitted(&job.message);
-                    self.unless_held(worker, job, &verdict).map(|job| (job.id, attempt(&job, verdict)))
+                    self.unless_held(worker, job, &verdict).map(|job| (job.id, outcome(&job, verdict)))
                 };
-                let attempts = verdicts.into_iter().filter_map(outcome).collect();
-                self.dispatcher.record_answers(attempts);
+                let outcomes = verdicts.into_iter().filter_map(outcome).collect();
+                self.dispatcher.record_answers(outcomes);
             }
-            WorkerUpdate::Skipped(id, attempt) => self.dispatcher.record_skipped(id, attempt),
+            WorkerUpdate::Skipped(id, outcome) => self.dispatcher.record_skipped(id, outcome),
             WorkerUpdate::Exited(exit) => self.on_worker_exit(*exit),
         }
         self.dispatch();

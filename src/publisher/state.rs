@@ -9,7 +9,7 @@ use crossbeam_channel::TryRecvError;
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::last_error::ALARM;
-use crate::event::{Attempt, Outcome, Reason};
+use crate::event::{Outcome, Reason};
 use crate::message::Message;
 
 use super::amiquip::AlarmNotification::{self, Blocked, Unblocked};
@@ -22,7 +22,7 @@ const PROBE_MAX: Duration = Duration::from_secs(2);
 
 /// The last known state of the connection to the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum State {
+pub(crate) enum State {
     /// The broker accepts messages, as far as the publisher knows.
     Open,
     /// The broker has stopped reading from the connection because of a memory or disk alarm.
@@ -45,7 +45,7 @@ impl State {
 
 /// The result of [`Session::probe`] when the broker did not report an alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Alarms {
+pub(crate) enum Alarms {
     /// The broker confirmed or nacked the probe message, so no alarm is active.
     None,
     /// The broker did not accept the probe message, for example for lack of a permission, so an alarm cannot be ruled
@@ -54,7 +54,7 @@ pub enum Alarms {
 }
 
 /// Returns the error to report when the broker blocks publishers because of an alarm.
-pub fn blocked(reason: &str) -> Error {
+pub(crate) fn blocked(reason: &str) -> Error {
     Error::new(Kind::Unavailable(Server::Broker), format!("{ALARM} ({reason})")).with_remedy(Remedy::step(
         "free memory or disk space on the broker; see",
         ShellCommand::new("rabbitmq-diagnostics alarms"),
@@ -62,7 +62,7 @@ pub fn blocked(reason: &str) -> Error {
 }
 
 /// Returns the error to report when the connection to the broker has been lost.
-pub fn lost(reason: &str) -> Error {
+pub(crate) fn lost(reason: &str) -> Error {
     Error::new(Kind::Unavailable(Server::Broker), format!("the broker's connection was lost: {reason}"))
 }
 
@@ -74,7 +74,7 @@ impl std::fmt::Debug for Session {
 
 impl Session {
     /// Returns the connection's state, after processing any alarm notifications that have arrived.
-    pub fn state(&mut self) -> &State {
+    pub(crate) fn state(&mut self) -> &State {
         while !matches!(self.state, State::Lost(_)) {
             match self.client.alarms.try_recv() {
                 Err(TryRecvError::Empty) => break,
@@ -89,16 +89,16 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the broker blocks publishers, does not answer in time, or the connection is lost.
-    pub fn probe(&mut self) -> Result<Alarms> {
+    pub(crate) fn probe(&mut self) -> Result<Alarms> {
         Ok(if self.refusal_of_probe()?.is_some() { Alarms::NotKnown } else { Alarms::None })
     }
 
     /// Works like [`Self::probe`]. Returns the broker's answer if that leaves the alarms unknown.
-    pub(crate) fn refusal_of_probe(&mut self) -> Result<Option<Attempt>> {
+    pub(crate) fn refusal_of_probe(&mut self) -> Result<Option<Outcome>> {
         match self.answer_to(Message::probe())? {
             // During an alarm the broker reads no message, so even a nack shows that there is none.
-            Some(Attempt { outcome: Outcome::Confirmed(_) | Outcome::Busy(_), .. }) => Ok(None),
-            Some(refusal @ Attempt { outcome: Outcome::Refused(_), .. }) => Ok(Some(refusal)),
+            Some(Outcome::Confirmed(_) | Outcome::Nacked { .. }) => Ok(None),
+            Some(refusal @ Outcome::Refused(..)) => Ok(Some(refusal)),
             _ => Err(Error::new(
                 Kind::Unavailable(Server::Broker),
                 format!("the broker did not confirm a test message within {PROBE_MAX:?}"),
@@ -136,11 +136,11 @@ impl Session {
 
         self.answer_to(message)?;
         let refusal = self.exchanges.known.get(exchange).and_then(LookupResult::refusal);
-        Ok(refusal.filter(|attempt| attempt.reason == Some(Reason::Denied)).map(Attempt::into_text))
+        Ok(refusal.filter(|outcome| outcome.reason() == Some(Reason::Denied)).map(Outcome::into_text))
     }
 
     /// Publishes a message that belongs to no event, and returns its outcome if that comes within [`PROBE_MAX`].
-    fn answer_to(&mut self, message: Message) -> Result<Option<Attempt>> {
+    fn answer_to(&mut self, message: Message) -> Result<Option<Outcome>> {
         // The message needs a job id. Claims are numbered from 1, so claim 0 cannot clash with the id of a real event.
         self.last_probe += 1;
         let id = JobId { claim: 0, row: self.last_probe };
@@ -151,7 +151,7 @@ impl Session {
         let mut others = Vec::new();
         let answer = loop {
             match self.receive(deadline) {
-                Some(JobResult::Attempt(job, attempt)) if job == id => break Some(attempt),
+                Some(JobResult::Outcome(job, outcome)) if job == id => break Some(outcome),
                 Some(other) => others.push(other),
                 None => break None,
             }

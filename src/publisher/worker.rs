@@ -16,8 +16,7 @@ use amiquip::{Channel, Confirm, Return};
 use crossbeam_channel::{Receiver, Sender, TryRecvError, never, select};
 
 use crate::confirm::{Ledger, Verdict};
-use crate::event::Attempt;
-use crate::event::last_error::{self, MissingConfirm};
+use crate::event::Outcome;
 
 use super::amiquip::client::ANSWER_LIMIT;
 use super::amiquip::convert::{self, Closed};
@@ -47,7 +46,7 @@ pub(super) enum WorkerUpdate {
     /// time from publish to confirm.
     Answered(u64, Vec<(Job, Verdict)>, Vec<Duration>),
     /// The worker did not publish this job, because it had expired or the relay had stopped waiting for it.
-    Skipped(JobId, Attempt),
+    Skipped(JobId, Outcome),
     Exited(Box<WorkerExit>),
 }
 
@@ -300,9 +299,9 @@ impl ChannelWorker {
                 has_room && job.may_join(&self.ledger)
             };
             let Some(mut job) = self.next_job.take_if(fits) else { return Ok(()) };
-            if let Err(attempt) = job.prepare(self.shared.abandoned_below.load(Ordering::Relaxed)) {
+            if let Err(outcome) = job.prepare(self.shared.abandoned_below.load(Ordering::Relaxed)) {
                 // Even if the job already has its outcome, the session must learn that no late confirm can come.
-                let _ = self.shared.updates.send(WorkerUpdate::Skipped(job.id, attempt));
+                let _ = self.shared.updates.send(WorkerUpdate::Skipped(job.id, outcome));
                 continue;
             }
 
@@ -378,14 +377,11 @@ impl ChannelWorker {
 
 /// Converts the broker's ack, nack or return of a message into the job's outcome. The relay later passes the outcome to
 /// `policy::decide`, which decides how the event's row is updated.
-pub(super) fn attempt(job: &Job, verdict: Verdict) -> Attempt {
+pub(super) fn outcome(job: &Job, verdict: Verdict) -> Outcome {
     match verdict {
-        Verdict::Confirmed(receipt) => Attempt::confirmed(receipt),
+        Verdict::Confirmed(receipt) => Outcome::Confirmed(receipt),
         Verdict::Returned(reply) => job.refused(returns::refusal(&job.message, &reply)),
-        Verdict::Nacked => Attempt {
-            missing_confirm: is_slow_nack(job).then_some(MissingConfirm::Overdue),
-            ..Attempt::busy(last_error::nacked())
-        },
+        Verdict::Nacked => Outcome::Nacked { is_slow: is_slow_nack(job) },
     }
 }
 

@@ -8,7 +8,8 @@ use crossbeam_channel::{Receiver, bounded};
 use crate::clock;
 use crate::config::Settings;
 use crate::error::Result;
-use crate::event::Attempt;
+use crate::event::Outcome;
+use crate::event::last_error::MissingConfirm;
 use crate::publisher::{ConnectedNode, Job, JobId, JobResult, NodeOrder, Session, State, TokenExpiry};
 
 /// Opens connections to the broker.
@@ -44,14 +45,14 @@ pub(super) trait Connection: Sized {
     fn cancel_unsent(&mut self);
 
     /// Stops waiting for confirms: every message that is sent and unconfirmed gets the outcome "unknown".
-    fn abandon(&mut self, reason: &str);
+    fn abandon(&mut self, why: &MissingConfirm);
 
     /// Returns whether the broker may still confirm a message that the relay has stopped waiting for.
     fn awaits_late(&self) -> bool;
 
-    /// Reports `attempt` as the outcome of a probe, unless the probe already has an outcome. The probe keeps waiting
+    /// Reports `outcome` as the outcome of a probe, unless the probe already has an outcome. The probe keeps waiting
     /// for its confirm, and `receive` reports its end.
-    fn stop_waiting_for_probe(&mut self, job: JobId, attempt: Attempt);
+    fn stop_waiting_for_probe(&mut self, job: JobId, outcome: Outcome);
 
     /// Returns whether `job` is a probe that is still running on this connection.
     fn is_probing(&self, job: JobId) -> bool;
@@ -127,16 +128,16 @@ impl Connection for Session {
         Self::cancel_unsent(self);
     }
 
-    fn abandon(&mut self, reason: &str) {
-        Self::abandon(self, reason);
+    fn abandon(&mut self, why: &MissingConfirm) {
+        Self::abandon(self, why);
     }
 
     fn awaits_late(&self) -> bool {
         Self::awaits_late(self)
     }
 
-    fn stop_waiting_for_probe(&mut self, job: JobId, attempt: Attempt) {
-        Self::stop_waiting_for_probe(self, job, attempt);
+    fn stop_waiting_for_probe(&mut self, job: JobId, outcome: Outcome) {
+        Self::stop_waiting_for_probe(self, job, outcome);
     }
 
     fn is_probing(&self, job: JobId) -> bool {

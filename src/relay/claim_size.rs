@@ -116,7 +116,7 @@ mod tests {
     const FAR_BROKER: Load = Load { broker_us_per_row: 500, windows: 1500, ..NEAR };
 
     fn up_to(batch_rows: usize) -> ClaimSize {
-        let mut config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
+        let mut config = Settings::builder("postgres://h/d", "amqp://h").build().unwrap();
         config.batch_rows = batch_rows;
         ClaimSize::new(&config)
     }

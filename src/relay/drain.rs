@@ -24,7 +24,8 @@ use std::time::{Duration, Instant};
 use crate::clock::{self, Timed};
 use crate::config::Settings;
 use crate::error::{Error, Result};
-use crate::event::{Tally, last_error};
+use crate::event::Tally;
+use crate::event::last_error::MissingConfirm;
 use crate::outbox::{Announcement, Batch, ClaimRequest, ClaimResult, ClaimScope, Lease, Settled, Store};
 use crate::publisher::{JobResult, State, blocked, lost};
 
@@ -270,9 +271,9 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             }
         }
         // During a memory or disk alarm a probe is not even sent, so its claim keeps waiting like any other.
-        if let Some((job, attempt)) = self.destinations.probe_past_wait_deadline() {
+        if let Some((job, outcome)) = self.destinations.probe_past_wait_deadline() {
             if *self.broker.state() == State::Open {
-                self.broker.stop_waiting_for_probe(job, attempt);
+                self.broker.stop_waiting_for_probe(job, outcome);
             }
         }
         self.report_outcomes();
@@ -440,9 +441,9 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     /// Gives a result of the publisher to the claim that it belongs to.
     fn apply(&mut self, result: JobResult) {
         match result {
-            JobResult::Attempt(job, attempt) => {
+            JobResult::Outcome(job, outcome) => {
                 if let Some(claim) = self.claims.iter_mut().find(|claim| claim.number == job.claim) {
-                    claim.receive_outcome(job, attempt, self.destinations, self.config);
+                    claim.receive_outcome(job, outcome, self.destinations, self.config);
                 }
             }
             // This confirm came after the relay had stopped waiting and recorded the outcome "unknown". Keep the
@@ -451,7 +452,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                 let claim = self.claims.iter().find(|claim| claim.number == job.claim);
                 self.pending.confirms.keep_late(job, receipt, claim.map(|claim| &claim.rows));
             }
-            JobResult::ProbeEnded(job, attempt) => end_probe(job, attempt, self.pending, self.destinations),
+            JobResult::ProbeEnded(job, outcome) => end_probe(job, outcome, self.pending, self.destinations),
         }
     }
 
@@ -575,19 +576,20 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
             self.destinations.use_few_channels();
         }
 
-        let error = match state {
-            State::Lost(reason) => Some(lost(reason)),
+        let failure = match state {
+            State::Lost(reason) => Some((MissingConfirm::ConnectionLost(reason.clone()), lost(reason))),
             State::Blocked { since, reason } if clock::since(*since) > self.config.publish_timeout => {
-                Some(blocked(reason))
+                let error = blocked(reason);
+                Some((MissingConfirm::Alarm(error.to_string()), error))
             }
             State::Open | State::Blocked { .. } => None,
         };
-        if let Some(error) = error {
-            self.broker.abandon(&error.to_string());
+        if let Some((why, error)) = failure {
+            self.broker.abandon(&why);
             self.fail(error);
         }
         if self.phase.is_overdue() {
-            self.broker.abandon(last_error::HAD_TO_GO_ON);
+            self.broker.abandon(&MissingConfirm::HadToGoOn);
         }
     }
 

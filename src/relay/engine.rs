@@ -7,7 +7,7 @@ use crate::clock;
 use crate::config::Settings;
 use crate::diagnosis::split;
 use crate::error::Result;
-use crate::event::{Attempt, Outcome};
+use crate::event::Outcome;
 use crate::outbox::{Outbox, Store};
 use crate::publisher::{CLOSE_MAX, JobId, JobResult, State};
 
@@ -20,11 +20,6 @@ use super::link::BrokerLink;
 use super::pending::PendingWrites;
 use super::report::Reporter;
 use super::{Stop, Trouble};
-
-/// The poll interval is clamped to this range. The application that embeds the relay can assign any value to the field
-/// `interval`, without going through the validation of settings.
-const INTERVAL_MIN: Duration = Duration::from_millis(10);
-const INTERVAL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// While a run waits for the confirm of a probe, it checks for that confirm at this interval.
 const PROBE_CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -78,8 +73,7 @@ impl Engine {
 }
 
 impl<T: Store, B: Connector> Engine<T, B> {
-    pub(super) fn on(table: T, connector: B, mut config: Settings) -> Self {
-        config.interval = config.interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
+    pub(super) fn on(table: T, connector: B, config: Settings) -> Self {
         Self {
             table,
             link: BrokerLink::new(connector),
@@ -182,8 +176,8 @@ pub(super) fn receive_late_confirms(
     while let Some(result) = broker.receive(if broker.awaits_late() { deadline } else { clock::now() }) {
         match result {
             JobResult::Late(job, receipt) => pending.confirms.keep_late(job, receipt, None),
-            JobResult::ProbeEnded(job, attempt) => end_probe(job, attempt, pending, destinations),
-            JobResult::Attempt(..) => {}
+            JobResult::ProbeEnded(job, outcome) => end_probe(job, outcome, pending, destinations),
+            JobResult::Outcome(..) => {}
         }
     }
 
@@ -197,13 +191,13 @@ pub(super) fn receive_late_confirms(
 /// confirm is stored in `pending`, and the relay marks the event as PUBLISHED later.
 pub(super) fn end_probe(
     job: JobId,
-    attempt: Attempt,
+    outcome: Outcome,
     pending: &mut PendingWrites,
     destinations: &mut Destinations,
 ) {
-    let version = destinations.end_probe(job, &attempt);
+    let version = destinations.end_probe(job, &outcome);
     destinations.probes_ended_late += 1;
-    if let (Outcome::Confirmed(receipt), Some(version)) = (attempt.outcome, version) {
+    if let (Outcome::Confirmed(receipt), Some(version)) = (outcome, version) {
         pending.confirms.keep_after_claim(job.row, receipt, version);
     }
 }

@@ -68,7 +68,6 @@ pub(crate) mod subject;
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::config::Config;
 use crate::config::Settings;
 use crate::error::{Error, Server};
 use crate::event::Tally;
@@ -81,7 +80,7 @@ pub use crate::event::reason::Reason;
 pub use host::answer::Answer;
 pub use host::background::{RelayHandle, Stopped};
 pub(crate) use host::preview::{DryRun, Sample, ShownMessage, preview_each, sample};
-pub use host::preview::{Plan, Preview, Previewed, preview, preview_with};
+pub use host::preview::{Plan, Preview, Previewed, preview_with};
 pub use host::progress::Status;
 pub use host::stage1::Stage1;
 pub use host::wake::WakeUp;
@@ -132,7 +131,6 @@ enum OnRefusal {
 }
 
 /// The result of [`Relay::tick`] or [`Relay::drain`].
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Tick {
     /// The number of events with each kind of outcome.
@@ -203,12 +201,6 @@ impl std::fmt::Debug for Relay {
 }
 
 impl Relay {
-    /// This released form of [`Relay::with`] stays for existing programs.
-    #[doc(hidden)]
-    pub fn new(config: Config) -> Self {
-        Self::with(config.into())
-    }
-
     /// Creates a relay, without connecting and without starting a thread. The relay connects at its first tick.
     pub fn with(settings: Settings) -> Self {
         Self {
@@ -584,8 +576,7 @@ impl Relay {
     /// Finds out whether the broker accepts messages, for a caller that had no events to send. RabbitMQ announces an
     /// alarm only to connections that publish, so this method publishes a message that reaches no queue, and waits two
     /// seconds for the answer. If the RabbitMQ user may not publish that message, an alarm goes unnoticed.
-    #[doc(hidden)]
-    pub fn probe_broker(&mut self) -> Option<Trouble> {
+    pub(crate) fn probe_broker(&mut self) -> Option<Trouble> {
         self.engine.probe_broker()
     }
 

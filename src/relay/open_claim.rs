@@ -23,7 +23,7 @@ use crate::clock::{self, Timed};
 use crate::config::Settings;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
-use crate::event::{Attempt, Reason, Row, Version};
+use crate::event::{Outcome, Reason, Row, Version};
 use crate::message::Message;
 use crate::outbox::{Batch, ClaimResult, ClaimScope, Lease, Settled, Store, confirms};
 use crate::policy::{self, Settlement};
@@ -223,7 +223,7 @@ impl<T: Store> OpenClaim<T> {
                 continue;
             }
             if !may_send {
-                self.decide(row, Attempt::UNSENT, config);
+                self.decide(row, Outcome::Unsent, config);
                 continue;
             }
 
@@ -262,8 +262,8 @@ impl<T: Store> OpenClaim<T> {
                 self.sent.insert(row.id, row);
                 Some(job)
             }
-            Err(attempt) => {
-                self.decide(row, attempt, config);
+            Err(outcome) => {
+                self.decide(row, outcome, config);
                 None
             }
         }
@@ -273,19 +273,19 @@ impl<T: Store> OpenClaim<T> {
     pub(super) fn receive_outcome(
         &mut self,
         job: JobId,
-        attempt: Attempt,
+        outcome: Outcome,
         destinations: &mut Destinations,
         config: &Settings,
     ) {
         if let Some(row) = self.sent.remove(&job.row) {
-            destinations.received(job, &row, &attempt);
-            self.decide(row, attempt, config);
+            destinations.received(job, &row, &outcome);
+            self.decide(row, outcome, config);
         }
     }
 
-    fn decide(&mut self, row: Box<Row>, attempt: Attempt, config: &Settings) {
-        let reason = attempt.reason;
-        let settlement = policy::decide(&row, attempt, config);
+    fn decide(&mut self, row: Box<Row>, outcome: Outcome, config: &Settings) {
+        let reason = outcome.reason();
+        let settlement = policy::decide(&row, outcome, config);
         self.record(row, settlement, reason, config);
     }
 

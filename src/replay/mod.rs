@@ -42,7 +42,7 @@ mod window;
 use std::time::Duration;
 
 use crate::config::Settings;
-use crate::config::{Config, TableName};
+use crate::config::TableName;
 use crate::error::Result;
 use crate::outbox::{Filter, Outbox, checkpoint, published};
 
@@ -148,12 +148,6 @@ impl Replay {
             restart: false,
             dry_run: false,
         }
-    }
-
-    /// This released form of [`Replay::run_with`] stays for existing programs.
-    #[doc(hidden)]
-    pub fn run(&self, config: &Config, should_continue: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
-        self.run_with(&config.clone().into(), should_continue)
     }
 
     /// Sends the events through the default exchange, marked as possible duplicates. Events with the same ordering key

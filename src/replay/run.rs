@@ -376,10 +376,10 @@ impl ReplayRun<'_> {
     /// sent again, as after a nack. A failure that would hit all other events too is returned as an error.
     fn receive(&mut self) -> Result<(i64, Option<ReplayOutcome>)> {
         // This loop needs no deadline, because the publisher itself times out when a confirm does not arrive.
-        let (id, attempt) = loop {
+        let (id, outcome) = loop {
             self.store.keep_lock(RENEWAL)?;
-            if let Some(JobResult::Attempt(id, attempt)) = self.session.receive(Instant::now() + RENEWAL) {
-                break (id, attempt);
+            if let Some(JobResult::Outcome(id, outcome)) = self.session.receive(Instant::now() + RENEWAL) {
+                break (id, outcome);
             }
             self.check_broker()?;
         };
@@ -387,16 +387,20 @@ impl ReplayRun<'_> {
         let queue = &self.replay.queue;
         let failed =
             |kind, why: &str| Error::new(kind, format!("replaying to queue {queue:?} failed: {why}"));
-        let outcome = match (attempt.outcome, attempt.reason) {
-            (Outcome::Confirmed(_), _) => Some(ReplayOutcome::Sent),
-            (Outcome::Busy(_), _) => None,
-            (_, Some(Reason::Unroutable)) => no_queue(&mut self.store, self.replay, "the queue is gone")?,
-            (Outcome::Refused(why), Some(Reason::Denied)) => {
+        let outcome = match outcome {
+            Outcome::Confirmed(_) => Some(ReplayOutcome::Sent),
+            Outcome::Nacked { .. } => None,
+            Outcome::Refused(Reason::Unroutable, _) => {
+                no_queue(&mut self.store, self.replay, "the queue is gone")?
+            }
+            Outcome::Refused(Reason::Denied, why) => {
                 return Err(failed(Kind::Denied(Server::Broker), &why).with_remedy(NEEDS_WRITE_PERMISSION));
             }
-            (Outcome::Refused(why) | Outcome::Invalid(why), _) => Some(ReplayOutcome::Refused(why)),
-            (Outcome::Unknown(why), _) => return Err(failed(Kind::Unavailable(Server::Broker), &why)),
-            (Outcome::Unsent, _) => {
+            Outcome::Refused(_, why) | Outcome::Invalid(why) => Some(ReplayOutcome::Refused(why)),
+            Outcome::Unknown { why, .. } => {
+                return Err(failed(Kind::Unavailable(Server::Broker), &why.text()));
+            }
+            Outcome::Expired | Outcome::Unsent => {
                 self.check_broker()?;
                 None
             }

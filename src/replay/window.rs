@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn an_event_waits_for_the_confirm_of_the_previous_event_with_its_key() {
-        let config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
+        let config = Settings::builder("postgres://h/d", "amqp://h").build().unwrap();
         let keys = [Some("a"), Some("a"), None, None, Some("b"), Some("b"), Some("held")];
         let mut window = ReplayWindow::new(Vec::from_iter((1..).zip(keys).map(|(id, key)| {
             let event = Event { ordering_key: key.map(Into::into), ..Event::new(id, "e", "t") };

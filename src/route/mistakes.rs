@@ -3,7 +3,7 @@
 //! The findings are only warnings, because an event type, an exchange and a routing key may contain any character.
 
 use super::placeholders;
-use super::table::{ExchangeType, RouteEntry, RouteTable};
+use super::table::{Declare, Route, RouteTable};
 use crate::error::finding::Finding;
 use crate::text::{NOT_EXPANDED, holds_variable};
 
@@ -31,7 +31,7 @@ pub(crate) fn mistakes(routing: &RouteTable) -> Vec<Finding> {
     findings
 }
 
-fn in_type(route: &RouteEntry) -> Option<Mistake> {
+fn in_type(route: &Route) -> Option<Mistake> {
     let pattern = route.event_type.0.as_str();
     let (what, remedy) = if is_list(pattern) {
         ("a literal comma", "write a [[route]] for each type, or match several with *".into())
@@ -64,7 +64,7 @@ fn is_regex(pattern: &str) -> bool {
     is_anchored || pattern.starts_with(".*") || REGEX_MARKS.iter().any(|mark| pattern.contains(mark))
 }
 
-fn in_exchange(route: &RouteEntry) -> Option<Mistake> {
+fn in_exchange(route: &Route) -> Option<Mistake> {
     let exchange = &route.exchange;
     let remedy = if holds_variable(exchange) {
         NOT_EXPANDED
@@ -77,9 +77,9 @@ fn in_exchange(route: &RouteEntry) -> Option<Mistake> {
     Some((format!("publishes to an exchange with the literal name {exchange:?}"), remedy.into()))
 }
 
-fn in_routing_key(route: &RouteEntry) -> Option<Mistake> {
+fn in_routing_key(route: &Route) -> Option<Mistake> {
     let key = route.routing_key.as_str();
-    let is_ignored = matches!(route.declare, Some(ExchangeType::Fanout | ExchangeType::Headers))
+    let is_ignored = matches!(route.declare, Some(Declare::Fanout | Declare::Headers))
         || KEYLESS_EXCHANGES.contains(&route.exchange.as_str());
     let remedy = if holds_variable(key) {
         NOT_EXPANDED
@@ -92,7 +92,7 @@ fn in_routing_key(route: &RouteEntry) -> Option<Mistake> {
 }
 
 /// Finds a placeholder that is written like a shell variable, such as `${event_type}`.
-fn dollar_sign(route: &RouteEntry) -> Option<Mistake> {
+fn dollar_sign(route: &Route) -> Option<Mistake> {
     let headers = serde_json::Value::from(route.headers.clone()).to_string();
     let body = route.body.as_deref().unwrap_or_default();
     let texts = [("routing_key", route.routing_key.as_str()), ("headers", &headers), ("body", body)];
@@ -146,13 +146,13 @@ mod tests {
             ("Shop.OrderPaid, Shop.Contracts", "x", "$event_id.{event_id}", None),
             ("a", "amq.fanout", "#", None),
         ] {
-            let route = RouteEntry {
+            let route = Route {
                 event_type: Pattern::parse(event_type).unwrap(),
                 exchange: exchange.into(),
                 routing_key: Template::parse(key).unwrap(),
-                ..RouteEntry::default()
+                ..Route::default()
             };
-            let routing = RouteTable { routes: vec![route], fallback: RouteEntry::default(), payload_max: 1 };
+            let routing = RouteTable { routes: vec![route], fallback: Route::default(), payload_max: 1 };
             let found = Vec::from_iter(mistakes(&routing).iter().map(Finding::to_string));
             assert_eq!(found.len(), expected.iter().count(), "{event_type} {exchange} {key}: {found:?}");
             assert!(expected.is_none_or(|part| found[0].contains(part)), "{found:?}");

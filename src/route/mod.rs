@@ -1,46 +1,20 @@
 //! Defines routes, which give each event its exchange and routing key. An event takes the first route whose pattern
 //! matches its type.
 //!
-//! This module does no I/O. Patterns and templates are validated when they are parsed. [`Route`] has no fields for
-//! `headers`, `body` and `declare`; pass a route with these keys to a [`Builder`](crate::config::Builder).
+//! This module does no I/O. Patterns and templates are validated when they are parsed.
 
 mod mistakes;
 pub(crate) mod placeholders;
 mod table;
 
 pub(crate) use mistakes::mistakes;
-pub(crate) use table::{ExchangeType, RouteEntry, RouteTable};
+pub use table::Declare;
+pub(crate) use table::{Route, RouteTable};
 
 use std::fmt;
 
 /// The content type of a JSON payload, unless the event or its route sets another.
-pub const CONTENT_TYPE: &str = "application/json";
-
-/// One `[[route]]` of the configuration.
-// This struct must not gain a field, because released programs may list all of its fields.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Route {
-    /// The pattern that selects the event types of this route.
-    pub event_type: Pattern,
-    /// The destination of the events that match the pattern.
-    pub destination: Destination,
-}
-
-/// The exchange and the routing key of a message, and the options for publishing it.
-// This struct must not gain a field, because released programs may list all of its fields.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Destination {
-    /// The name of the exchange. An empty name means the default exchange, which delivers to the queue that the routing
-    /// key names.
-    pub exchange: String,
-    /// The template of the routing key. Its placeholders are filled in for each event.
-    pub routing_key: Template,
-    /// The message's content type. If it is empty, the message is sent without a content type. Default:
-    /// `application/json`, which here applies only to a payload that is JSON.
-    pub content_type: String,
-    /// The handling of a message that the broker routes to no queue. Default: [`Unroutable::Fail`].
-    pub unroutable: Unroutable,
-}
+pub(crate) const CONTENT_TYPE: &str = "application/json";
 
 /// The handling of an event whose message the broker routes to no queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -66,15 +40,6 @@ impl Unroutable {
             _ => Err("expected fail or accept".into()),
         }
     }
-}
-
-/// Returns the destination of the first route that matches `event_type`, or `fallback` if no route matches.
-#[doc(hidden)]
-pub fn find<'a>(routes: &'a [Route], fallback: &'a Destination, event_type: &str) -> &'a Destination {
-    routes
-        .iter()
-        .find(|route| route.event_type.matches(event_type))
-        .map_or(fallback, |route| &route.destination)
 }
 
 /// A pattern for event types. `*` matches any number of characters, including dots; every other character matches only
@@ -116,14 +81,14 @@ impl fmt::Display for Pattern {
 
 /// A routing key with the placeholders `{event_type}`, `{ordering_key}` and `{event_id}`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Template(String);
+pub(crate) struct Template(String);
 
 impl Template {
     /// Parses a template.
     ///
     /// # Errors
     /// The text has an unknown placeholder, or a brace that belongs to no placeholder.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let fixed = placeholders::sample(text, &["event_type", "ordering_key", "event_id"], |_| "")?;
         match (fixed.contains('{'), fixed.contains('}')) {
             (true, true) => Err("braces are allowed only around the name of a placeholder".into()),
@@ -136,13 +101,8 @@ impl Template {
     /// Returns the routing key, with the placeholders replaced by these values.
     ///
     /// # Errors
-    /// The error is the name of a placeholder that has no value. This function takes no event id, so a template with
-    /// `{event_id}` always fails.
-    pub fn fill(&self, event_type: &str, ordering_key: Option<&str>) -> Result<String, &'static str> {
-        self.fill_all(event_type, ordering_key, None)
-    }
-
-    pub(crate) fn fill_all(
+    /// The error is the name of a placeholder that has no value.
+    pub(crate) fn fill(
         &self,
         event_type: &str,
         ordering_key: Option<&str>,
@@ -199,28 +159,6 @@ mod tests {
     }
 
     #[test]
-    fn the_first_matching_route_wins() {
-        let to = |exchange: &str| Destination {
-            exchange: exchange.into(),
-            routing_key: Template::parse("{event_type}").unwrap(),
-            content_type: CONTENT_TYPE.into(),
-            unroutable: Unroutable::Fail,
-        };
-        let route = |pattern: &str, exchange: &str| Route {
-            event_type: Pattern::parse(pattern).unwrap(),
-            destination: to(exchange),
-        };
-        let routes =
-            [route("order.created", "first"), route("order.*", "second"), route("order.created", "never")];
-        let fallback = to("fallback");
-        for (event_type, exchange) in
-            [("order.created", "first"), ("order.paid", "second"), ("user.created", "fallback")]
-        {
-            assert_eq!(find(&routes, &fallback, event_type).exchange, exchange);
-        }
-    }
-
-    #[test]
     fn a_template_is_filled_from_the_event_and_fails_if_a_value_is_missing() {
         let cases = [
             ("{event_type}", Some("k"), Ok("order.paid")),
@@ -231,7 +169,7 @@ mod tests {
             ("{ordering_key}", None, Err("ordering_key")),
         ];
         for (template, key, expected) in cases {
-            let rendered = Template::parse(template).unwrap().fill("order.paid", key);
+            let rendered = Template::parse(template).unwrap().fill("order.paid", key, None);
             assert_eq!(rendered, expected.map(String::from), "{template}");
         }
     }

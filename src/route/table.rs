@@ -1,5 +1,4 @@
-//! Defines the routes as the relay uses them. Unlike the public types in `mod.rs`, these types can gain fields. This
-//! file does no I/O.
+//! Defines one route, and the table that finds the route of an event type. This file does no I/O.
 
 use std::fmt;
 
@@ -9,16 +8,16 @@ use crate::route::{Pattern, Template, Unroutable};
 
 #[derive(Debug, Clone)]
 pub(crate) struct RouteTable {
-    pub(crate) routes: Vec<RouteEntry>,
+    pub(crate) routes: Vec<Route>,
     /// The route for events that match none of `routes`.
-    pub(crate) fallback: RouteEntry,
+    pub(crate) fallback: Route,
     /// The largest body that is sent, in bytes.
     pub(crate) payload_max: usize,
 }
 
 /// One `[[route]]`; `ROUTE_KEYS` describes the fields.
 #[derive(Clone)]
-pub(crate) struct RouteEntry {
+pub(crate) struct Route {
     pub(crate) event_type: Pattern,
     pub(crate) exchange: String,
     pub(crate) routing_key: Template,
@@ -29,13 +28,13 @@ pub(crate) struct RouteEntry {
     pub(crate) headers: Map<String, Value>,
     pub(crate) body: Option<String>,
     /// If this is set and an event's exchange is missing, the relay declares the exchange with this type.
-    pub(crate) declare: Option<ExchangeType>,
+    pub(crate) declare: Option<Declare>,
 }
 
 /// The headers and the body are left out, because they may hold a secret, such as a consumer's token.
-impl fmt::Debug for RouteEntry {
+impl fmt::Debug for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RouteEntry")
+        f.debug_struct("Route")
             .field("event_type", &self.event_type)
             .field("exchange", &self.exchange)
             .field("routing_key", &self.routing_key)
@@ -46,16 +45,22 @@ impl fmt::Debug for RouteEntry {
     }
 }
 
-/// The exchange types that every broker has without a plugin.
+/// The type with which the relay declares a route's exchange. See
+/// [`NewRoute::declare`](crate::config::NewRoute::declare).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ExchangeType {
+#[non_exhaustive]
+pub enum Declare {
+    /// A topic exchange matches the routing key against the patterns of its bindings.
     Topic,
+    /// A direct exchange delivers to the queues that are bound with exactly the routing key.
     Direct,
+    /// A fanout exchange delivers to all bound queues.
     Fanout,
+    /// A headers exchange matches the message's headers against its bindings.
     Headers,
 }
 
-impl ExchangeType {
+impl Declare {
     pub(crate) const ALL: [Self; 4] = [Self::Topic, Self::Direct, Self::Fanout, Self::Headers];
 
     /// Returns the type's name in AMQP and in the configuration.
@@ -71,20 +76,20 @@ impl ExchangeType {
 
 impl RouteTable {
     /// Returns the first route that matches the event type, or the fallback route if none matches.
-    pub(crate) fn route(&self, event_type: &str) -> &RouteEntry {
+    pub(crate) fn route(&self, event_type: &str) -> &Route {
         self.routes.iter().find(|route| route.event_type.matches(event_type)).unwrap_or(&self.fallback)
     }
 
     /// Returns the exchanges that the relay declares when it connects. Several routes may name the same one.
-    pub(crate) fn declared(&self) -> impl Iterator<Item = (&str, ExchangeType)> {
-        self.routes.iter().filter_map(RouteEntry::declared)
+    pub(crate) fn declared(&self) -> impl Iterator<Item = (&str, Declare)> {
+        self.routes.iter().filter_map(Route::declared)
     }
 
     /// Returns the exchange type for declaring the missing `exchange`, or `None` if the relay must not declare it.
     ///
     /// The type comes from a route that declares this exchange by name, and otherwise from the route of `event_type`.
     /// This order keeps the type from depending on which event is published first.
-    pub(crate) fn type_to_declare(&self, exchange: &str, event_type: &str) -> Option<ExchangeType> {
+    pub(crate) fn type_to_declare(&self, exchange: &str, event_type: &str) -> Option<Declare> {
         if !is_declarable(exchange) {
             return None;
         }
@@ -100,9 +105,9 @@ fn is_declarable(exchange: &str) -> bool {
     !exchange.is_empty() && !exchange.starts_with(RESERVED_PREFIX) && !exchange.contains(['\r', '\n'])
 }
 
-impl RouteEntry {
+impl Route {
     /// Returns the route's own exchange and its type, if the relay declares that exchange.
-    pub(crate) fn declared(&self) -> Option<(&str, ExchangeType)> {
+    pub(crate) fn declared(&self) -> Option<(&str, Declare)> {
         let kind = self.declare?;
         is_declarable(&self.exchange).then_some((self.exchange.as_str(), kind))
     }
@@ -112,7 +117,7 @@ impl RouteEntry {
     }
 }
 
-impl Default for RouteEntry {
+impl Default for Route {
     fn default() -> Self {
         Self {
             event_type: Pattern("*".into()),

@@ -3,7 +3,8 @@
 
 use std::fmt::Debug;
 
-use crate::config::{Given, GivenRoute, Origin, Secret};
+use crate::config::settings::given::GivenRoute;
+use crate::config::{Given, Origin, Secret};
 use crate::event::Payload;
 use crate::message::Message;
 
@@ -32,7 +33,7 @@ fn a_payload_and_a_message_hide_the_body_and_the_headers() {
 
 #[test]
 fn given_values_hide_passwords_and_headers() {
-    let given = |name: &str, value: String| Given { name: name.into(), value, origin: Origin::Code };
+    let given = |name: &str, value: String| Given::new(name, value, Origin::Code);
     let url = given("database_url", format!("postgres://app:{SECRET}@h/d"));
     let headers = given("headers", format!(r#"{{"token": "{SECRET}"}}"#));
     let route = GivenRoute { entries: vec![headers], index: 1, origin: Origin::Code };

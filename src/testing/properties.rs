@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
+use crate::config::read::Input;
 use crate::config::url::broker::BrokerAddress;
-use crate::config::{Config, Given, Origin, Problems, parse_toml};
+use crate::config::url::database::DatabaseAddress;
+use crate::config::{Given, Origin, Problems, Settings};
 use crate::confirm::{Ledger, Verdict};
 use crate::event::{Event, Headers, Outcome, Payload};
 use crate::message;
@@ -30,30 +32,24 @@ pub fn config_file(text: &str) {
     }
     let urls = format!("database_url = \"postgres://u:{SECRET}@h/d\"\namqp_url = \"amqp://u:{SECRET}@h\"\n");
     for text in [text.to_owned(), format!("{urls}{text}"), format!("{text}\n{urls}")] {
-        match parse_toml(&text, "o.toml") {
-            Ok((given, routes)) => decided(Config::from_given(&given, &routes)),
-            Err(problems) => told(&problems),
-        }
+        let mut input = Input::default();
+        decided(input.add_toml(&text, "o.toml").and_then(|()| input.for_relay()));
     }
 }
 
 /// Checks that no password appears in a message, whatever environment variables are set.
 pub fn environment(pairs: &[(String, String)]) {
-    let given = |name: &str, value: &str| Given {
-        name: name.into(),
-        value: value.into(),
-        origin: Origin::Environment,
-    };
+    let given = |name: &str, value: &str| Given::new(name, value, Origin::Environment);
     let mut all = vec![
         given("DATABASE_URL", &format!("postgres://u:{SECRET}@h/d")),
         given("AMQP_URL", &format!("amqp://u:{SECRET}@h/{SECRET}/x")),
     ];
     let others = pairs.iter().filter(|(name, value)| !name.contains(SECRET) && !value.contains(SECRET));
     all.extend(others.map(|(name, value)| given(name, value)));
-    decided(Config::from_given(&all, &[]));
+    decided(Input::new(&all, &[]).for_relay());
 }
 
-fn decided(config: Result<Config, Problems>) {
+fn decided(config: Result<Settings, Problems>) {
     match config {
         Ok(config) => shows_no_secret(&format!("{config:?}")),
         Err(problems) => told(&problems),
@@ -72,10 +68,9 @@ fn told(problems: &Problems) {
 /// Parses any text as the broker's URL, and checks that neither the error nor the URL's description reveals the
 /// password.
 pub fn amqp_url(text: &str) {
-    match publisher::check_url(text) {
+    match BrokerAddress::parse(text) {
         Err(problem) => shows_no_secret(&problem),
-        Ok(()) => {
-            let address = BrokerAddress::parse(text).unwrap();
+        Ok(address) => {
             let (described, login) = (publisher::describe_url(text), publisher::login(text));
             if address.password.contains(SECRET) && text.matches(SECRET).count() == 1 {
                 shows_no_secret(&described);
@@ -105,7 +100,7 @@ pub fn amqp_url_of_parts(user: &str, password: &str, port: u16, vhost: &str, hea
 
 /// Parses any text as the database's URL, and checks that the error does not reveal the secret.
 pub fn database_url(text: &str) {
-    if let Err(problem) = crate::outbox::check_url(text, &[]) {
+    if let Err(problem) = DatabaseAddress::parse(text, &[]) {
         shows_no_secret(&problem);
     }
 }
@@ -149,7 +144,7 @@ pub fn template(template: &str, event_type: &str, ordering_key: Option<&str>) {
     let Ok(parsed) = Template::parse(template) else { return };
     let (types, keys) = ("{event_type}", "{ordering_key}");
     let (typed, keyed) = (template.matches(types).count(), template.matches(keys).count());
-    let Ok(rendered) = parsed.fill(event_type, ordering_key) else {
+    let Ok(rendered) = parsed.fill(event_type, ordering_key, None) else {
         assert!((keyed > 0 && ordering_key.is_none()) || template.contains("{event_id}"));
         return;
     };
@@ -163,9 +158,9 @@ pub fn template(template: &str, event_type: &str, ordering_key: Option<&str>) {
 /// Uses any text as a row's headers, and checks that they are either rejected as invalid or have the size that
 /// `headers_size` computes. `written` returns the size of a table as the AMQP client encodes it.
 pub fn headers(json: &str, written: impl Fn(&FieldTable) -> usize) {
-    let config = Config::new("postgres://u@h/d", "amqp://u@h").unwrap();
+    let config = Settings::builder("postgres://u@h/d", "amqp://u@h").build().unwrap();
     let event = Event { headers: Headers::Json(json.into()), ..Event::new(1, "01", "t") };
-    match message::encode(&event, Payload::Stored(Vec::new()), &config.routing) {
+    match message::Message::of(&event.into(), Payload::Stored(Vec::new()), &config.routing) {
         Ok(message) => {
             let table = publisher::table(&message.headers);
             assert_eq!(message::headers_size(json.into()).unwrap(), written(&table), "{json}");

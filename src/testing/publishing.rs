@@ -61,10 +61,10 @@ impl Publisher {
     /// connection's state changes. Late confirms are left out.
     pub fn next_outcome(&mut self, deadline: Instant) -> Option<(u64, Outcome)> {
         loop {
-            let JobResult::Attempt(id, attempt) = self.0.receive(deadline)? else { continue };
-            let outcome = match attempt.outcome {
+            let JobResult::Outcome(id, outcome) = self.0.receive(deadline)? else { continue };
+            let outcome = match outcome {
                 event::Outcome::Confirmed(_) => Outcome::Confirmed,
-                event::Outcome::Unknown(_) => Outcome::Unknown,
+                event::Outcome::Unknown { .. } => Outcome::Unknown,
                 event::Outcome::Unsent => Outcome::Unsent,
                 _ => Outcome::Refused,
             };
@@ -79,7 +79,7 @@ impl Publisher {
 
     /// Cancels the unsent jobs, and stops waiting for the confirms of the others.
     pub fn abandon(&mut self) {
-        self.0.abandon("stopping");
+        self.0.abandon(&event::last_error::MissingConfirm::HadToGoOn);
     }
 
     /// Returns the number of confirm times that were measured since the last call.

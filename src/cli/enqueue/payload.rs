@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::NewEvent;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, is_json};
-use crate::route::RouteEntry;
+use crate::route::Route;
 
 pub(super) enum PayloadInput {
     Argument(String),
@@ -50,7 +50,7 @@ impl PayloadInput {
     pub(super) fn check(
         &self,
         headers: Option<&Value>,
-        route: Option<&RouteEntry>,
+        route: Option<&Route>,
     ) -> Result<Option<String>, String> {
         let header = |name: &str| headers?.get(name)?.as_str();
         let content_type = match (header(CONTENT_TYPE), route) {

@@ -60,7 +60,7 @@ fn location_of(process: &Process<'_>, url: &Setting) -> Option<UrlLocation> {
         // The credentials of a packaged unit are private copies of the files in the credential store.
         Some(given) if given.origin == Origin::Credential => match process.unit() {
             Some(unit) => unit.url_files(process.etc, url.name).into_iter().next().map(UrlLocation::File),
-            None => Some(UrlLocation::File(given.path(process.given)?.into())),
+            None => Some(UrlLocation::File(given.file.as_ref()?.into())),
         },
         None if url.name == "database_url" && process.variable("PGHOST").is_some() => {
             Some(UrlLocation::Libpq)

@@ -19,9 +19,9 @@ use crate::cli::flags::{self, examples, switch, valued};
 use crate::cli::layout::{Line, Severity};
 use crate::cli::progress::{Progress, WorkTotal};
 use crate::cli::{print, settings};
+use crate::config::Problems;
 use crate::config::Settings;
 use crate::config::read::Input;
-use crate::config::{Problems, TableName};
 use crate::diagnosis::events::compare_with_relays;
 use crate::error::{Error, Kind};
 use crate::outbox::Outbox;
@@ -70,7 +70,8 @@ pub(super) fn command() -> Command {
 pub(super) fn replay(matches: &ArgMatches, environment: &Environment) -> Result<Exit, Problems> {
     let Some(queue) = filter::one::<String>(matches, "to") else {
         let table = settings::gather("replay", matches, environment)
-            .read(|input| TableName::from_given(&input.given))?;
+            .read(|input| input.for_database(&["table"]))?
+            .table;
         print::line(replay::schema_sql(&table).trim_end());
         return Ok(Exit::Done);
     };

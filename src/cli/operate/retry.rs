@@ -13,7 +13,7 @@ use crate::cli::flags::{examples, switch, valued};
 use crate::cli::layout::Line;
 use crate::cli::print;
 use crate::error::Error;
-use crate::outbox::{self, ChangeReport, Deadline, Filter, Outbox, RETRY_STATUSES, Status, When};
+use crate::outbox::{self, ChangeReport, Deadline, Filter, Outbox, RETRYABLE, Status, When};
 use crate::text;
 
 const ABOUT_SKIPPED: &str = "\
@@ -173,7 +173,7 @@ fn check(filter: &Filter, matches: &ArgMatches, deadline: Deadline) -> Result<()
         "retry: say which events to retry, or use --all for every DEAD event and every \
          FAILED event that is backing off",
     )?;
-    filter::refuse(filter, &RETRY_STATUSES, "events of this status cannot be retried")?;
+    filter::refuse(filter, &RETRYABLE, "events of this status cannot be retried")?;
 
     let has = |status| filter.statuses.contains(&status);
     let is_futile = has(Status::Expired) && deadline == Deadline::Keep;

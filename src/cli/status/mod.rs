@@ -100,7 +100,7 @@ fn read_overview(config: &Settings, history: History) -> Overview {
     let database = read_database(config, broker.as_ref().ok(), history);
     Overview {
         table: config.database.table.clone(),
-        database_address: outbox::describe(&config.database),
+        database_address: config.database.describe(),
         database,
         broker_address: publisher::describe_url(config.amqp_url.expose()),
         broker,

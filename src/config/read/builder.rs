@@ -32,13 +32,12 @@ use crate::config::{OnDead, environment};
 /// ```
 #[must_use]
 pub struct Builder {
-    base: Settings,
     input: Input,
 }
 
 impl std::fmt::Debug for Builder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Builder").field("base", &self.base).finish_non_exhaustive()
+        f.debug_struct("Builder").finish_non_exhaustive()
     }
 }
 
@@ -46,15 +45,11 @@ impl Settings {
     /// Returns a builder with these two URLs and the default of every other option. [`Builder::build`] validates the
     /// URLs. They override any URLs in the text of [`Builder::toml`].
     pub fn builder(database_url: &str, amqp_url: &str) -> Builder {
-        Builder::new(Self::defaults()).set("database_url", database_url).set("amqp_url", amqp_url)
+        Builder { input: Input::default() }.set("database_url", database_url).set("amqp_url", amqp_url)
     }
 }
 
 impl Builder {
-    pub(crate) fn new(base: Settings) -> Self {
-        Self { base, input: Input::default() }
-    }
-
     /// Sets the age at which a new event is due for the relay. The default of 30 s leaves time for a first stage.
     /// Without one, set it to zero.
     pub fn min_age(self, min_age: Duration) -> Self {
@@ -141,7 +136,7 @@ impl Builder {
     /// Sets any of the [`SETTINGS`](crate::config::SETTINGS), with the value written as in the configuration file, but
     /// without quotes. A value from here or from a typed setter overrides one from [`Builder::toml`].
     pub fn set(mut self, name: &str, value: impl ToString) -> Self {
-        self.input.given.push(Given { name: name.into(), value: value.to_string(), origin: Origin::Code });
+        self.input.given.push(Given::new(name, value.to_string(), Origin::Code));
         self
     }
 
@@ -179,7 +174,7 @@ impl Builder {
     /// The error lists the invalid values, up to 50, and a demand of libpq that outboxd cannot meet.
     pub fn build(mut self) -> Result<Settings, Problems> {
         self.input.given.extend(environment::demands());
-        self.input.read_over(self.base).all()
+        self.input.for_relay()
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::config::Secret;
 use crate::config::Settings;
-use crate::config::settings::given::{Given, Origin, effective};
+use crate::config::settings::given::{Given, effective};
 
 /// Moves the password commands into the URLs that they belong to, and gives each URL its name, file and password
 /// lifetime.
@@ -34,53 +34,17 @@ fn attach_to_url(
 ) {
     let mut secret = url.clone();
     if let Some(value) = effective(given, &format!("{prefix}_url")) {
-        secret = secret.named(&value.source(given));
-        if let Some(path) = value.path(given) {
+        secret = secret.named(&value.source());
+        if let Some(path) = &value.file {
             secret = secret.with_file(path.into());
         }
     }
     let given_command = effective(given, &format!("{prefix}_password_command"));
     if let (Some(command), Some(value)) = (command, given_command) {
-        secret = secret.with_named_command(command.expose().into(), value.source(given));
+        secret = secret.with_named_command(command.expose().into(), value.source());
     }
     if let Some(lifetime) = lifetime {
         secret = secret.with_password_lifetime(lifetime);
     }
     *url = secret;
-}
-
-/// The name prefix of an extra [`Given`] that holds the path of the file from which another value was read. The path
-/// cannot be stored in [`Origin`], because that type is released and cannot gain a field.
-const PATH_OF: &str = "path of ";
-
-impl Given {
-    /// Returns an extra entry that records the file from which this URL was read. If you pass both entries, the file is
-    /// read again before each login.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn read_from(&self, path: &str) -> Self {
-        Self { name: format!("{PATH_OF}{}", self.name), value: path.into(), origin: self.origin.clone() }
-    }
-
-    /// Returns whether this entry was made by [`Given::read_from`], and so is not a setting.
-    pub(super) fn is_path(&self) -> bool {
-        matches!(self.origin, Origin::VariableFile | Origin::Credential) && self.name.starts_with(PATH_OF)
-    }
-
-    /// Returns the path of the file from which this value was read, if `given` records one.
-    pub(crate) fn path<'a>(&self, given: &'a [Self]) -> Option<&'a str> {
-        let is_own_path = |entry: &&Self| {
-            entry.origin == self.origin && entry.name.strip_prefix(PATH_OF) == Some(&self.name)
-        };
-        given.iter().filter(|entry| entry.is_path()).rfind(is_own_path).map(|entry| entry.value.as_str())
-    }
-
-    /// Formats the value's origin with its file for a message, such as `AMQP_URL_FILE (/run/secrets/amqp)`.
-    pub(super) fn source(&self, given: &[Self]) -> String {
-        let label = self.origin.label(&self.name);
-        match self.path(given) {
-            Some(path) => format!("{label} ({})", path.escape_debug()),
-            None => label,
-        }
-    }
 }

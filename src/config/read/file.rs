@@ -21,23 +21,6 @@ const ONE_PATTERN: &str =
 /// The maximum number of top-level keys in the file, which is far more than there are settings.
 const KEYS_MAX: usize = 200;
 
-/// Parses the TOML text of a configuration file into settings and routes. `path` is used only in messages.
-///
-/// # Errors
-/// The error holds the first syntax error. If the syntax is valid, it lists every list or table in place of a single
-/// value, and every setting that stands below a `[[route]]`.
-pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>), Problems> {
-    let (mut given, routes, sources) = parse(text, path)?;
-    // `Config` has no field for sources. Pass each source on as the unknown setting `source`, so that
-    // `Config::from_given` rejects it instead of ignoring it.
-    given.extend(sources.into_iter().map(|source| Given {
-        name: "source".into(),
-        value: String::new(),
-        origin: source.origin,
-    }));
-    Ok((given, routes))
-}
-
 /// The top-level settings, the routes and the sources of one configuration file.
 type FileEntries = (Vec<Given>, Vec<GivenRoute>, Vec<Source>);
 
@@ -207,7 +190,7 @@ impl<'d> FileReader<'d> {
             list @ DeValue::Array(items) if items.iter().all(|item| item.get_ref().is_str()) => to_json(list),
             DeValue::Array(_) | DeValue::Table(_) => String::new(),
         };
-        Some(Given { name: name.to_string(), value, origin })
+        Some(Given::new(name.to_string(), value, origin))
     }
 
     fn routes(&mut self, value: &SpannedValue<'d>) -> Vec<GivenRoute> {
@@ -244,7 +227,7 @@ impl<'d> FileReader<'d> {
 
             match (name, value.get_ref()) {
                 ("headers", headers @ DeValue::Table(_)) => {
-                    entries.push(Given { name: "headers".into(), value: to_json(headers), origin });
+                    entries.push(Given::new("headers", to_json(headers), origin));
                 }
                 ("event_type", DeValue::Array(_)) => {
                     let subject = origin.label(&format!("event_type of route {index}"));
@@ -301,7 +284,7 @@ mod tests {
     fn parsed_values_keep_their_text_and_line_number() {
         let text = "# outboxd\n\ndatabase_url = \"postgres://db\"\nbatch_rows = 1_000\nworkers=2.5\nlisten = true\n\
                     when = 2026-01-02\nother = [1]\ninterval = '30s'\n[section]\nx = 1\n";
-        let (given, routes) = parse_toml(text, "o.toml").unwrap();
+        let (given, routes, _) = parse(text, "o.toml").unwrap();
         let expected = [
             ("database_url", "postgres://db", 3),
             ("batch_rows", "1000", 4),
@@ -328,14 +311,10 @@ mod tests {
     #[test]
     fn routes_keep_their_order_and_lines() {
         let text = "[[route]]\nexchange = \"a\"\nevent_type = \"x\"\n\n[[route]]\nevent_type = \"y\"\n";
-        let (given, routes) = parse_toml(text, "o.toml").unwrap();
+        let (given, routes, _) = parse(text, "o.toml").unwrap();
         assert_eq!(given, []);
         let at = |line| Origin::File { path: "o.toml".into(), line: Some(line) };
-        let entry = |name: &str, value: &str, line| Given {
-            name: name.into(),
-            value: value.into(),
-            origin: at(line),
-        };
+        let entry = |name: &str, value: &str, line| Given::new(name, value, at(line));
         let expected = [
             GivenRoute {
                 entries: vec![entry("exchange", "a", 2), entry("event_type", "x", 3)],
@@ -345,19 +324,18 @@ mod tests {
             GivenRoute { entries: vec![entry("event_type", "y", 6)], index: 2, origin: at(5) },
         ];
         assert_eq!(routes, expected);
-        let (_, inline) =
-            parse_toml("route = [{event_type = \"x\"}, {event_type = \"y\"}]", "o.toml").unwrap();
+        let (_, inline, _) = parse("route = [{event_type = \"x\"}, {event_type = \"y\"}]", "o.toml").unwrap();
         assert_eq!(inline.len(), 2);
-        assert_eq!(parse_toml("route = []", "o.toml").unwrap().1, []);
+        assert_eq!(parse("route = []", "o.toml").unwrap().1, []);
     }
 
     #[test]
     fn windows_line_ends_give_the_same_values_and_lines() {
         let text =
             "amqp_password_command = '''\necho \\\n  x'''\n[[route]]\nbody = \"\"\"\n[\n1]\\r\n\"\"\"\n";
-        let (given, routes) = parse_toml(&text.replace('\n', "\r\n"), "o.toml").unwrap();
+        let (given, routes, _) = parse(&text.replace('\n', "\r\n"), "o.toml").unwrap();
         assert_eq!([&given[0].value, &routes[0].entries[0].value], ["echo \\\n  x", "[\n1]\r\n"]);
-        assert_eq!((given, routes), parse_toml(text, "o.toml").unwrap());
+        assert_eq!((given, routes), parse(text, "o.toml").map(|(given, routes, _)| (given, routes)).unwrap());
     }
 
     #[test]
@@ -369,10 +347,10 @@ mod tests {
                         [[route]] for each type, or match several with *\n\
                         exchange of route 2 in o.toml line 2: expected a single value, not a list or a table\n\
                         interval in o.toml line 3: expected a single value, not a list or a table";
-        assert_eq!(shown(&parse_toml(text, "o.toml").unwrap_err()), expected);
+        assert_eq!(shown(&parse(text, "o.toml").unwrap_err()), expected);
         let expected =
             "route in o.toml line 1: write [[route]], with two pairs of brackets, above each route";
-        assert_eq!(shown(&parse_toml("[route]\nexchange = \"x\"", "o.toml").unwrap_err()), expected);
+        assert_eq!(shown(&parse("[route]\nexchange = \"x\"", "o.toml").unwrap_err()), expected);
     }
 
     #[test]
@@ -392,7 +370,7 @@ mod tests {
             ("\0", 1),
         ];
         for (text, line) in cases {
-            let problems = parse_toml(text, "o.toml").unwrap_err();
+            let problems = parse(text, "o.toml").unwrap_err();
             let message = shown(&problems);
             assert!(message.starts_with(&format!("o.toml line {line} column ")), "{message}");
             assert!(!message.contains("hunter2") && !message.contains('\n'), "{message}");
@@ -400,11 +378,11 @@ mod tests {
         for (text, stray) in
             [("grace =\u{a0}'5s'", "a no-break space"), ("\ngrace = “5s”", "a typographic quote")]
         {
-            assert!(shown(&parse_toml(text, "o.toml").unwrap_err()).ends_with(stray), "{text}");
+            assert!(shown(&parse(text, "o.toml").unwrap_err()).ends_with(stray), "{text}");
         }
         let nested = "a = ".to_owned() + &"[".repeat(100_000);
-        assert!(parse_toml(&nested, "o.toml").is_err());
-        assert!(parse_toml("\u{feff}batch_rows = 5\r\n", "o.toml").is_ok());
-        assert!(parse_toml("", "o.toml").is_ok());
+        assert!(parse(&nested, "o.toml").is_err());
+        assert!(parse("\u{feff}batch_rows = 5\r\n", "o.toml").is_ok());
+        assert!(parse("", "o.toml").is_ok());
     }
 }

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::unknown::{most_similar, normalized};
 use super::{Input, display_value};
+use crate::config::settings::part;
 use crate::config::*;
-use crate::route::{Destination, Pattern, Route, Template, Unroutable};
+use crate::route::Template;
 
 const DB: &str = "postgres://u:hunter2@db/app";
 const MQ: &str = "amqp://u:hunter2@mq/%2f";
@@ -15,7 +16,7 @@ fn file(line: usize) -> Origin {
 }
 
 fn given(origin: &Origin, name: &str, value: &str) -> Given {
-    Given { name: name.into(), value: value.into(), origin: origin.clone() }
+    Given::new(name, value, origin.clone())
 }
 
 /// Returns valid values for both URLs, followed by the values in `more`.
@@ -24,8 +25,18 @@ fn with(more: &[(Origin, &str, &str)]) -> Vec<Given> {
     urls.iter().chain(more).map(|(origin, name, value)| given(origin, name, value)).collect()
 }
 
-fn read(more: &[(Origin, &str, &str)]) -> Result<Config, String> {
-    Config::from_given(&with(more), &[]).map_err(|problems| problems.to_string())
+fn read(more: &[(Origin, &str, &str)]) -> Result<Settings, String> {
+    Input::new(&with(more), &[]).for_relay().map_err(|problems| problems.to_string())
+}
+
+/// Reads a configuration file beside valid URLs.
+fn read_file(text: &str) -> Result<Settings, String> {
+    let mut input = Input::new(&with(&[]), &[]);
+    input.add_toml(text, "o.toml").and_then(|()| input.for_relay()).map_err(|problems| problems.to_string())
+}
+
+fn database(given: &[Given], names: &[&str]) -> Result<Database, Problems> {
+    Input::new(given, &[]).for_database(names)
 }
 
 fn problems(more: &[(Origin, &str, &str)]) -> String {
@@ -33,38 +44,37 @@ fn problems(more: &[(Origin, &str, &str)]) -> String {
 }
 
 #[test]
-fn a_new_config_has_the_defaults_listed_in_settings() {
-    let config = Config::new(DB, MQ).unwrap();
-    assert_eq!((config.database.url.expose(), config.broker.url.expose()), (DB, MQ));
+fn new_settings_have_the_listed_defaults() {
+    let config = Settings::builder(DB, MQ).build().unwrap();
+    assert_eq!((config.database.url.expose(), config.amqp_url.expose()), (DB, MQ));
     let values = [
         ("table", config.database.table.to_string()),
         ("open_timeout", format!("{:?}", config.database.open_timeout)),
-        ("open_timeout", format!("{:?}", config.broker.open_timeout)),
+        ("open_timeout", format!("{:?}", config.open_timeout)),
         ("claim_max_idle", format!("{:?}", config.database.claim_max_idle)),
         ("interval", format!("{:?}", config.interval)),
         ("grace", format!("{:?}", config.grace)),
-        ("min_age", format!("{:?}", config.claim.min_age)),
-        ("batch_rows", config.claim.batch_rows.to_string()),
-        ("batch_bytes", format!("{}MiB", config.claim.batch_bytes >> 20)),
-        ("payload_max", format!("{}MiB", config.claim.payload_max >> 20)),
+        ("min_age", format!("{:?}", config.min_age)),
+        ("batch_rows", config.batch_rows.to_string()),
+        ("batch_bytes", format!("{}MiB", config.batch_bytes >> 20)),
+        ("payload_max", format!("{}MiB", config.payload_max >> 20)),
         ("payload_max", format!("{}MiB", config.routing.payload_max >> 20)),
-        ("workers", config.broker.workers.to_string()),
-        ("window", config.broker.window.to_string()),
-        ("window_bytes", format!("{}MiB", config.broker.window_bytes >> 20)),
-        ("publish_timeout", format!("{:?}", config.broker.publish_timeout)),
+        ("workers", config.workers.to_string()),
+        ("window", config.window.to_string()),
+        ("window_bytes", format!("{}MiB", config.window_bytes >> 20)),
+        ("publish_timeout", format!("{:?}", config.publish_timeout)),
         ("exchange", config.routing.fallback.exchange.clone()),
-        ("max_failures", config.claim.max_failures.to_string()),
-        ("max_failures", config.retry.max_failures.to_string()),
-        ("backoff_base", format!("{:?}", config.retry.backoff_base)),
+        ("max_failures", config.max_failures.to_string()),
+        ("backoff_base", format!("{:?}", config.backoff_base)),
     ];
     for (name, value) in values {
         assert_eq!(Setting::named(name).unwrap().default, Some(value.as_str()), "{name}");
     }
-    assert_eq!(config.retry.backoff_max, Duration::from_secs(600));
-    assert_eq!((config.claim.max_age, config.retention), (None, None));
-    assert_eq!(config.routing.routes, []);
+    assert_eq!(config.backoff_max, Duration::from_secs(600));
+    assert_eq!((config.max_age, config.retention), (None, None));
+    assert!(config.routing.routes.is_empty());
     assert_eq!(config.routing.fallback.routing_key, Template::parse("{event_type}").unwrap());
-    assert_eq!(config.routing.fallback.content_type, "application/json");
+    assert_eq!(config.routing.fallback.content_type, None);
     assert_eq!(config.routing.fallback.unroutable, Unroutable::Fail);
 }
 
@@ -120,14 +130,14 @@ fn the_highest_ranking_origin_wins_and_only_its_value_is_parsed() {
     ];
     for (from, expected) in [(0, 4), (1, 3), (2, 2), (3, 1), (4, 2000)] {
         let mut some = all[from..].to_vec();
-        assert_eq!(read(&some).unwrap().claim.batch_rows, expected);
+        assert_eq!(read(&some).unwrap().batch_rows, expected);
         some.reverse();
-        assert_eq!(read(&some).unwrap().claim.batch_rows, expected);
+        assert_eq!(read(&some).unwrap().batch_rows, expected);
     }
     let hidden = [(Origin::Flag, "--batch-rows", "3"), (file(1), "batch_rows", "many")];
-    assert_eq!(read(&hidden).unwrap().claim.batch_rows, 3);
+    assert_eq!(read(&hidden).unwrap().batch_rows, 3);
     let twice = [(Origin::Flag, "--batch-rows", "3"), (Origin::Flag, "--batch-rows", "4")];
-    assert_eq!(read(&twice).unwrap().claim.batch_rows, 4);
+    assert_eq!(read(&twice).unwrap().batch_rows, 4);
 }
 
 #[test]
@@ -146,7 +156,6 @@ fn a_problem_names_the_origin_the_value_and_the_accepted_values() {
             "{",
             format!("--routing-key \"{{\": a {{ has no closing }} {template}"),
         ),
-        // `max_failures` is in both `Claim` and `Retry`, but its problem is reported only once.
         (
             Origin::Flag,
             "--max-failures",
@@ -231,7 +240,7 @@ fn settings_that_contradict_each_other_are_rejected() {
 
 #[test]
 fn listen_sets_min_age_to_zero_unless_min_age_is_given() {
-    let age = |more: &[(Origin, &str, &str)]| read(more).unwrap().claim.min_age.as_secs();
+    let age = |more: &[(Origin, &str, &str)]| read(more).unwrap().min_age.as_secs();
     let listen = (Origin::Flag, "--listen", "on");
     assert_eq!(age(std::slice::from_ref(&listen)), 0);
     assert_eq!(age(&[(Origin::Flag, "--listen", "off")]), 30);
@@ -241,16 +250,13 @@ fn listen_sets_min_age_to_zero_unless_min_age_is_given() {
     let direct = "postgres://u:hunter2@direct/app";
     let config = read(&[listen.clone(), (file(2), "listen_url", direct)]).unwrap();
     assert_eq!(config.listen_url.map(|it| it.expose().to_owned()).as_deref(), Some(direct));
-    let (as_toml_has_it, _) = parse_toml("listen = true", "o.toml").unwrap();
-    assert_eq!(as_toml_has_it[0].value, "true");
+    assert!(read_file("listen = true").unwrap().listen);
     assert_eq!(age(&[(file(1), "listen", "true")]), 0);
     assert_eq!(age(&[(file(1), "listen", "false")]), 30);
     let wrong =
         problems(&[(Origin::Flag, "--listen", "maybe"), (file(3), "listen_url", "mysql://u:hunter2@h")]);
     assert!(wrong.contains("--listen \"maybe\": expected on or off"), "{wrong}");
     assert!(wrong.contains("listen_url in o.toml line 3") && !wrong.contains("hunter2"), "{wrong}");
-    let code = Config::new(DB, MQ).unwrap().listening();
-    assert!(code.listen && code.claim.min_age.is_zero());
 }
 
 #[test]
@@ -258,36 +264,36 @@ fn both_urls_are_required_validated_and_never_printed() {
     let missing = "database_url: missing; give it as --database-url or DATABASE_URL, or in the configuration file, \
                    or name the server with PGHOST\n\
                    amqp_url: missing; give it as --amqp-url or AMQP_URL, or in the configuration file";
-    let nothing = Config::from_given(&[], &[]).unwrap_err();
+    let nothing = Input::default().for_relay().unwrap_err();
     assert_eq!(nothing.to_string(), missing);
     assert!(nothing.0.iter().all(Problem::is_missing));
-    assert_eq!(Database::from_given(&[]).unwrap_err().0.len(), 1);
+    assert_eq!(database(&[], part::DATABASE).unwrap_err().0.len(), 1);
 
-    let database = [given(&Origin::Environment, "DATABASE_URL", DB)];
-    assert_eq!(Database::from_given(&database).unwrap().url.expose(), DB);
+    let only_url = [given(&Origin::Environment, "DATABASE_URL", DB)];
+    assert_eq!(database(&only_url, part::DATABASE).unwrap().url.expose(), DB);
 
     for (database, broker) in [(MQ, DB), ("", " "), ("hunter2", "hunter2")] {
-        let problems = Config::new(database, broker).unwrap_err();
+        let problems = Settings::builder(database, broker).build().unwrap_err();
         assert_eq!(problems.0.len(), 2);
         assert!(!problems.0.iter().any(Problem::is_missing));
         assert!(!problems.to_string().contains("hunter2"), "{problems}");
     }
-    assert!(Config::from_given(&with(&[(Origin::Flag, "--amqp-url", DB)]), &[]).is_err());
+    assert!(read(&[(Origin::Flag, "--amqp-url", DB)]).is_err());
 
-    let config = Config::new(DB, MQ).unwrap();
+    let config = Settings::builder(DB, MQ).build().unwrap();
     assert!(!format!("{config:?}").contains("hunter2"));
-    assert_eq!(format!("{} {:?}", config.broker.url, config.database.url), "(hidden) (hidden)");
+    assert_eq!(format!("{} {:?}", config.amqp_url, config.database.url), "(hidden) (hidden)");
 }
 
 #[test]
 fn database_commands_ignore_invalid_broker_settings_but_report_unknown_names() {
     let more = [(Origin::Environment, "OUTBOXD_WORKERS", "none"), (Origin::Flag, "--table", "\"Out.box\"")];
-    assert_eq!(Database::from_given(&with(&more)).unwrap().table.name, "Out.box");
-    assert_eq!(TableName::from_given(&[]).unwrap().to_string(), "event_outbox");
-    assert_eq!(TableName::from_given(&with(&more)).unwrap().to_string(), "\"Out.box\"");
+    assert_eq!(database(&with(&more), part::DATABASE).unwrap().table.name, "Out.box");
+    assert_eq!(database(&[], &["table"]).unwrap().table.to_string(), "event_outbox");
+    assert_eq!(database(&with(&more), &["table"]).unwrap().table.to_string(), "\"Out.box\"");
     let unknown = with(&[(Origin::Environment, "OUTBOXD_WORKER", "2")]);
     assert_eq!(
-        Database::from_given(&unknown).unwrap_err().to_string(),
+        database(&unknown, part::DATABASE).unwrap_err().to_string(),
         "OUTBOXD_WORKER: unknown; did you mean OUTBOXD_WORKERS?"
     );
 }
@@ -296,12 +302,12 @@ fn database_commands_ignore_invalid_broker_settings_but_report_unknown_names() {
 fn operator_commands_need_no_broker_url() {
     let given = |more: &[(Origin, &str, &str)]| {
         let all: Vec<Given> = more.iter().map(|(origin, name, value)| given(origin, name, value)).collect();
-        Operator::from_given(&all, &[]).map_err(|problems| problems.to_string())
+        Input::new(&all, &[]).for_operator().map_err(|problems| problems.to_string())
     };
     let url = (Origin::Flag, "--database-url", DB);
     let operator = given(&[url.clone(), (Origin::Flag, "--retention", "7d")]).unwrap();
     assert_eq!(operator.retention, Some(Duration::from_secs(7 * 24 * 60 * 60)));
-    assert_eq!((operator.claim.min_age, operator.claim.max_failures), (Duration::from_secs(30), 3));
+    assert_eq!((operator.min_age, operator.max_failures), (Duration::from_secs(30), 3));
     let refused = given(&[url, (Origin::Flag, "--retention", "3651d")]).unwrap_err();
     assert!(refused.starts_with("--retention \"3651d\": expected none, or a duration from 0s"), "{refused}");
     assert!(given(&[]).unwrap_err().contains("database_url"));
@@ -312,33 +318,23 @@ fn routes_are_parsed_with_defaults_for_omitted_keys() {
     let text = "[[route]]\nevent_type = 'order.*'\nexchange = 'orders'\n\n\
                 [[route]]\nevent_type = 'ping'\nexchange = ''\n\
                 routing_key = '{ordering_key}.pings'\ncontent_type = 'text/plain'\nunroutable = 'accept'\n";
-    let (_, routes) = parse_toml(text, "o.toml").unwrap();
-    let config = Config::from_given(&with(&[]), &routes).unwrap();
-    let destination = |exchange: &str, key: &str, content_type: &str, unroutable| Destination {
-        exchange: exchange.into(),
-        routing_key: Template::parse(key).unwrap(),
-        content_type: content_type.into(),
-        unroutable,
-    };
+    let routes = read_file(text).unwrap().routing.routes;
+    let found = routes.iter().map(|it| {
+        let texts = (it.event_type.0.as_str(), it.exchange.as_str(), it.routing_key.as_str());
+        (texts, it.content_type.as_deref(), it.unroutable)
+    });
     let expected = [
-        Route {
-            event_type: Pattern::parse("order.*").unwrap(),
-            destination: destination("orders", "{event_type}", "application/json", Unroutable::Fail),
-        },
-        Route {
-            event_type: Pattern::parse("ping").unwrap(),
-            destination: destination("", "{ordering_key}.pings", "text/plain", Unroutable::Accept),
-        },
+        (("order.*", "orders", "{event_type}"), None, Unroutable::Fail),
+        (("ping", "", "{ordering_key}.pings"), Some("text/plain"), Unroutable::Accept),
     ];
-    assert_eq!(config.routing.routes, expected);
+    assert_eq!(Vec::from_iter(found), expected);
 }
 
 #[test]
 fn a_problem_in_a_route_names_the_key_the_route_and_the_line() {
     let text = "[[route]]\nevent_type = 'x'\nexchange = 'y'\n[[route]]\nevent_type = ''\nrouting_key = '{key}'\n\
                 declare = 'queue'\nunroutable = true\nevent_typ = 'z'\n[[route]]\n";
-    let (_, routes) = parse_toml(text, "o.toml").unwrap();
-    let problems = Config::from_given(&with(&[]), &routes).unwrap_err();
+    let problems = read_file(text).unwrap_err();
     let expected = "event_typ of route 2 in o.toml line 9: unknown; did you mean event_type?\n\
         event_type of route 2 in o.toml line 5 \"\": expected an event type, in which * matches any characters\n\
         exchange of route 2 in o.toml line 4: missing; expected the name of an exchange, at most 200 bytes, \
@@ -351,7 +347,7 @@ fn a_problem_in_a_route_names_the_key_the_route_and_the_line() {
         event_type of route 3 in o.toml line 10: missing; expected an event type, in which * matches any characters\n\
         exchange of route 3 in o.toml line 10: missing; expected the name of an exchange, at most 200 bytes, \
         or \"\" for the default exchange";
-    assert_eq!(problems.to_string(), expected);
+    assert_eq!(problems, expected);
 }
 
 #[test]
@@ -377,11 +373,7 @@ fn the_error_for_a_common_mistake_in_the_file_says_what_to_write() {
         ("Exchange = 'a'", "did you mean exchange?"),
         ("rabbitmq_url = 'a'", "did you mean amqp_url?"),
     ];
-    let problems = |text| {
-        let mut input = Input::new(&with(&[]), &[]);
-        input.add_toml(text, "o.toml").and_then(|()| input.for_relay()).map(drop).unwrap_err().to_string()
-    };
-    let unanswered = cases.map(|(text, advice)| (problems(text), advice));
+    let unanswered = cases.map(|(text, advice)| (read_file(text).unwrap_err(), advice));
     let unanswered = Vec::from_iter(unanswered.iter().filter(|(said, advice)| !said.contains(advice)));
     assert!(unanswered.is_empty(), "{unanswered:#?}");
 }
@@ -391,9 +383,7 @@ fn read_source(top: &str, keys: &str) -> Result<(), String> {
     let text = format!(
         "{top}\n[[source]]\ntable = 'a'\npending = 'true'\ndone = 'delete'\nevent_type = 'b'\npayload = 'c'\n{keys}"
     );
-    let mut input = Input::new(&with(&[]), &[]);
-    input.add_toml(&text, "o.toml").unwrap();
-    input.for_relay().map(drop).map_err(|problems| problems.to_string())
+    read_file(&text).map(drop)
 }
 
 #[test]
@@ -427,14 +417,7 @@ fn routes_may_not_declare_one_exchange_with_two_types() {
     let build = |exchange: &str, kinds: [&str; 2]| {
         let route =
             |kind| format!("[[route]]\nevent_type = 'x'\nexchange = '{exchange}'\ndeclare = '{kind}'\n");
-        let config = Config::from_given(&with(&[]), &[]).unwrap();
-        config
-            .builder()
-            .toml(&kinds.map(route).concat())
-            .unwrap()
-            .build()
-            .map(drop)
-            .map_err(|it| it.to_string())
+        read_file(&kinds.map(route).concat()).map(drop)
     };
     let problem = build("orders", ["topic", "fanout"]).unwrap_err();
     assert!(
@@ -465,62 +448,18 @@ fn setting_names_are_unique_and_determine_the_flag_and_the_variable() {
 }
 
 #[test]
-fn an_invalid_setting_invalidates_only_its_own_part_of_the_configuration() {
-    let right = [
-        ("database_url", "postgres://h/d"),
-        ("amqp_url", "amqp://h"),
-        ("workers", "3"),
-        ("exchange", "x"),
-        ("max_age", "1h"),
-        ("retention", "30d"),
-        ("listen", "on"),
-    ];
-    let there = |wrong: &[(&str, &str)]| {
-        let given: Vec<_> = right
-            .iter()
-            .filter(|(name, _)| !wrong.iter().any(|(it, _)| it == name))
-            .chain(wrong.iter().filter(|(_, value)| !value.is_empty()))
-            .map(|(name, value)| Given { name: (*name).into(), value: (*value).into(), origin: Origin::Code })
-            .collect();
-        let it = Parts::from_given(&given, &[]);
-        let claim = it.claim.is_some_and(|claim| claim.max_age.is_some());
-        let (retention, listen) = (it.retention.is_some(), it.listen.is_some());
-        [it.database.is_some(), claim, it.broker.is_some(), it.routing.is_some(), retention, listen]
-    };
-    assert_eq!(there(&[]), [true; 6]);
-    for (wrong, index) in [
-        (("database_url", ""), 0),
-        (("database_url", "mysql://h"), 0),
-        (("batch_rows", "0"), 1),
-        (("amqp_url", ""), 2),
-        (("workers", "none"), 2),
-        (("routing_key", "{x}"), 3),
-        (("retention", "never"), 4),
-        (("listen_url", "mysql://h"), 5),
-    ] {
-        let mut expected = [true; 6];
-        expected[index] = false;
-        assert_eq!(there(&[wrong]), expected, "{wrong:?}");
-    }
-}
-
-fn metrics(name: &str, value: &str) -> Result<Metrics, String> {
-    let given = [("database_url", "postgres://h/d"), ("amqp_url", "amqp://h"), (name, value)]
-        .map(|(name, value)| Given { name: name.into(), value: value.into(), origin: Origin::Code });
-    Config::from_given(&given, &[]).map(|it| it.metrics).map_err(|problems| problems.to_string())
-}
-
-#[test]
 fn metrics_settings_accept_only_socket_addresses_and_file_paths() {
-    assert_eq!(metrics("metrics_addr", "none"), Ok(Metrics::default()));
-    let addr = |text: &str| metrics("metrics_addr", text).map(|it| it.addr.map(|addr| addr.to_string()));
+    let metrics = |name: &str, value: &str| read(&[(Origin::Code, name, value)]);
+    let addr =
+        |text: &str| metrics("metrics_addr", text).map(|it| it.metrics_addr.map(|addr| addr.to_string()));
+    assert_eq!(addr("none"), Ok(None));
     assert_eq!(addr("127.0.0.1:9790"), Ok(Some("127.0.0.1:9790".into())));
     assert_eq!(addr("[::1]:0"), Ok(Some("[::1]:0".into())));
     for wrong in ["localhost:9790", "127.0.0.1", ":9790", "9790", "", "127.0.0.1:70000"] {
         let problem = addr(wrong).unwrap_err();
         assert!(problem.contains("expected none, or an IP address with a port"), "{problem}");
     }
-    let file = |text: &str| metrics("metrics_file", text).map(|it| it.file);
+    let file = |text: &str| metrics("metrics_file", text).map(|it| it.metrics_file);
     assert_eq!(file("/var/lib/x/outboxd.prom"), Ok(Some("/var/lib/x/outboxd.prom".into())));
     for wrong in ["", "/", "..", "/var/lib/"] {
         assert!(file(wrong).is_err(), "{wrong:?}");
@@ -528,11 +467,11 @@ fn metrics_settings_accept_only_socket_addresses_and_file_paths() {
 }
 
 #[test]
-fn a_builder_keeps_the_values_of_its_config_and_validates_new_values() {
-    let mut config = Config::new(DB, MQ).unwrap();
-    (config.broker.workers, config.claim.max_age) = (5, Some(Duration::from_secs(60)));
-    let builder =
-        || config.clone().builder().set("batch_rows", 7).toml("batch_rows = 8\ngrace = '3s'").unwrap();
+fn a_builders_setters_override_its_toml_and_are_validated() {
+    let builder = || {
+        let builder = Settings::builder(DB, MQ).set("workers", 5).max_age(Duration::from_secs(60));
+        builder.set("batch_rows", 7).toml("batch_rows = 8\ngrace = '3s'").unwrap()
+    };
     let built = builder().build().unwrap();
     assert_eq!((built.workers, built.batch_rows, built.grace.as_secs()), (5, 7, 3));
     assert_eq!((built.database.url.expose(), built.amqp_url.expose()), (DB, MQ));
@@ -595,7 +534,7 @@ fn the_settings_in_effect_hide_pgpassword_and_pgoptions() {
         ("PGOPTIONS", "-c app.token=hunter2", "(hidden)"),
         ("PGUSER", "relay", "relay"),
     ] {
-        let rows = InEffect::settings(&with(&[(Origin::Environment, name, value)]));
+        let rows = InEffect::of(&Input::new(&with(&[(Origin::Environment, name, value)]), &[]));
         let row = rows.iter().find(|row| row.name == name).unwrap();
         assert_eq!(row.value.as_deref(), Some(shown), "{name}");
     }

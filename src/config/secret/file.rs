@@ -78,7 +78,7 @@ pub(super) fn read_line(path: &Path) -> io::Result<String> {
 }
 
 /// Reads a UTF-8 file, and fails if the file has more than `bytes_max` bytes.
-pub fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
+pub(crate) fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > bytes_max {

@@ -202,7 +202,9 @@ mod tests {
         let exp_claim = (SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + hours(5)).as_secs();
         let token = format!("e30.{}.c2ln", BASE64_URL_SAFE_NO_PAD.encode(format!("{{\"exp\":{exp_claim}}}")));
         let fixed = Secret::new(format!("amqp://:{token}@mq1:1,mq2/shop"));
-        let printing = |text: &str| fixed.clone().with_password_command(format!("echo {text}"));
+        let printing = |text: &str| {
+            fixed.clone().with_named_command(format!("echo {text}").into(), "the password command".into())
+        };
         for (secret, expected) in [
             (fixed.clone(), None),
             (fixed.clone().with_file("/nonexistent".into()), Some(5)),
@@ -226,7 +228,11 @@ mod tests {
             (Secret::new("jdbc:postgresql://db/d?password=Xk3+T9"), true),
             (Secret::new("amqp://u:Xk3%T9+@mq/%2F"), false),
             (Secret::new("host=db password=Xk3%4eT9"), false),
-            (Secret::new("amqp://u:Xk3%4eT9@mq").with_password_command("echo other"), false),
+            (
+                Secret::new("amqp://u:Xk3%4eT9@mq")
+                    .with_named_command("echo other".into(), "the password command".into()),
+                false,
+            ),
         ] {
             let login = secret.login(Server::Broker, Duration::from_secs(60)).unwrap();
             let told = login.names().check_credentials;

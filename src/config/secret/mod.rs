@@ -22,21 +22,8 @@ pub(crate) use login::{Login, LoginNames};
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A text that must not be printed, such as a URL with a password. `Debug` and `Display` show `(hidden)`.
-///
-/// For a password that changes, read the URL from a file or add a command:
-/// ```no_run
-/// use outboxd::config::{Config, Secret};
-///
-/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let mut config = Config::new("postgres://relay@db/shop", "amqp://mq/shop")?;
-/// config.database.url = config.database.url.with_password_command("gcloud sql generate-login-token");
-/// config.broker.url = Secret::from_file("/run/secrets/amqp_url")?;
-/// # Ok(())
-/// # }
-/// ```
 #[derive(Clone, Default)]
-#[doc(hidden)]
-pub struct Secret {
+pub(crate) struct Secret {
     text: String,
     /// The name that errors use for this secret, such as `--database-url`.
     name: Option<Arc<str>>,
@@ -50,7 +37,7 @@ pub struct Secret {
 
 impl Secret {
     /// Wraps `text` so that it is never printed.
-    pub fn new(text: impl Into<String>) -> Self {
+    pub(crate) fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), ..Self::default() }
     }
 
@@ -59,48 +46,33 @@ impl Secret {
     ///
     /// # Errors
     /// The file cannot be read, is not UTF-8, or has more than one line or 64 KiB.
-    pub fn from_file(path: impl AsRef<Path>) -> io::Result<Self> {
+    pub(crate) fn from_file(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref();
         let secret = Self::new(file::read_line(path)?).named(&format!("the file {path:?}"));
         Ok(if path.is_file() { secret.with_file(std::path::absolute(path)?) } else { secret })
-    }
-
-    /// Runs `command` with `/bin/sh` before each login. The first line of its output replaces the URL's password. The
-    /// command inherits the environment, and is killed after `open_timeout`.
-    #[must_use]
-    pub fn with_password_command(self, command: impl Into<String>) -> Self {
-        self.with_named_command(command.into(), "the password command".into())
     }
 
     /// Sets how long a new password is valid. The relay replaces its broker connection before that time is over; for a
     /// JWT it reads the expiry from the token, so no lifetime is needed. Database sessions reuse the password command's
     /// output for half of the lifetime.
     #[must_use]
-    pub fn with_password_lifetime(self, lifetime: Duration) -> Self {
+    pub(crate) fn with_password_lifetime(self, lifetime: Duration) -> Self {
         Self { lifetime: Some(lifetime), ..self }
     }
 
     /// Returns the text as it was first given or read. Do not log the result.
-    pub fn expose(&self) -> &str {
+    pub(crate) fn expose(&self) -> &str {
         &self.text
     }
 
     /// Sets the name that errors use for this secret, such as `--database-url`.
-    #[doc(hidden)]
     #[must_use]
-    pub fn named(self, name: &str) -> Self {
+    pub(crate) fn named(self, name: &str) -> Self {
         Self { name: Some(name.into()), ..self }
     }
 
-    /// Returns whether the password comes from a command.
-    #[doc(hidden)]
-    pub fn has_password_command(&self) -> bool {
-        self.command.is_some()
-    }
-
     /// Returns the URL that the latest login used. Do not log the result.
-    #[doc(hidden)]
-    pub fn current(&self) -> String {
+    pub(crate) fn current(&self) -> String {
         self.file.as_ref().map_or_else(|| self.text.clone(), |file| file.last())
     }
 

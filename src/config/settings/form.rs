@@ -14,7 +14,7 @@ use crate::config::url::database::DatabaseAddress;
 use crate::config::url::{PATH_EXPECTED, is_file_content, is_key_or_certificate, with_comment_hint};
 use crate::config::{Fallback, LogFormat, OnDead, Secret, TableName};
 use crate::message::{EXCHANGE_MAX, SHORT_STRING_MAX, envelope};
-use crate::route::{ExchangeType, Pattern, Template, Unroutable};
+use crate::route::{Declare, Pattern, Template, Unroutable};
 
 /// A parsed value, or the reason why the text is invalid. With `Err(None)` there is no specific reason, and the error
 /// only describes the expected form.
@@ -210,9 +210,9 @@ pub(crate) const UNROUTABLE: Form<Unroutable> = Form::new("WHAT", "fail or accep
     parse_bare(text, |text| Unroutable::parse(&text.to_ascii_lowercase()).ok())
 });
 
-pub(crate) const DECLARE: Form<Option<ExchangeType>> =
+pub(crate) const DECLARE: Form<Option<Declare>> =
     Form::new("TYPE", "none, topic, direct, fanout or headers", |text, _| {
-        or_none(text, |text| one_of(text, &ExchangeType::ALL.map(|kind| (kind.name(), kind))))
+        or_none(text, |text| one_of(text, &Declare::ALL.map(|kind| (kind.name(), kind))))
     });
 
 /// These three limits keep humantime 2.4 from panicking. It panics if nanoseconds carry the sum of a duration's parts
@@ -227,7 +227,7 @@ const ZONE_MAX: usize = 63;
 
 /// Parses a duration such as `30s`, `500ms`, `1h 30m` or `1.5h`. The unit is required. Returns `None` for any other
 /// text, and for the unit `M`, which means minutes in Java's `PT5M` and months in other programs.
-pub fn parse_duration(text: &str) -> Option<Duration> {
+pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     if text.contains('M') { None } else { parse_with_any_unit(text) }
 }
 
@@ -376,7 +376,7 @@ fn time_zone(text: &str) -> Option<String> {
 /// every event invalid.
 fn routing_key(text: &str) -> Parsed<Template> {
     let template = Template::parse(text)?;
-    match template.fill_all("", Some(""), Some("")) {
+    match template.fill("", Some(""), Some("")) {
         Ok(fixed) if fixed.len() > SHORT_STRING_MAX => {
             Err(Some(format!("is longer than {SHORT_STRING_MAX} bytes even without its placeholders")))
         }

@@ -18,9 +18,8 @@ pub(crate) const SHOWN_CHARS_MAX: usize = 80;
 const PROBLEMS_MAX: usize = 50;
 
 /// One unparsed value that the user gave, under the name that its origin uses for the setting.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Given {
+pub(crate) struct Given {
     /// The name as it was written: `--batch-rows`, `OUTBOXD_BATCH_ROWS`, or `batch_rows` in a file and in
     /// code.
     pub name: String,
@@ -28,6 +27,23 @@ pub struct Given {
     pub value: String,
     /// The place where the value was given.
     pub origin: Origin,
+    /// The file that a URL was read from, if that file is to be read again before each login.
+    pub file: Option<String>,
+}
+
+impl Given {
+    pub(crate) fn new(name: impl Into<String>, value: impl Into<String>, origin: Origin) -> Self {
+        Self { name: name.into(), value: value.into(), origin, file: None }
+    }
+
+    /// Formats the value's origin with its file for a message, such as `AMQP_URL_FILE (/run/secrets/amqp)`.
+    pub(crate) fn source(&self) -> String {
+        let label = self.origin.label(&self.name);
+        match &self.file {
+            Some(path) => format!("{label} ({})", path.escape_debug()),
+            None => label,
+        }
+    }
 }
 
 /// The value is left out, because it may be a URL with a password, or a route's headers.
@@ -43,7 +59,7 @@ impl fmt::Debug for Given {
 /// The place where a value was given. If a setting is given in several places, an earlier variant wins over a later
 /// one, except that `Environment` and `VariableFile` rank equally. Within one rank, the last value wins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
+pub(crate) enum Origin {
     /// The value was set in the code of the application that embeds the relay.
     Code,
     /// The value was given as a flag on the command line.
@@ -89,9 +105,8 @@ impl Origin {
 }
 
 /// One `[[route]]` as the user gave it, with its values not yet parsed.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GivenRoute {
+pub(crate) struct GivenRoute {
     /// The route's keys with their values.
     pub entries: Vec<Given>,
     /// The route's position among the routes, counted from 1.
@@ -135,7 +150,6 @@ impl fmt::Display for Problem {
 }
 
 /// The errors in the configuration. They are displayed one per line.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Problems(pub Vec<Problem>);
 
@@ -206,7 +220,7 @@ pub(crate) fn is_fallback(given: &Given) -> bool {
 
 /// Returns whether the value is one of the variables that Kubernetes sets for a service whose name begins with
 /// `outboxd`. These variables begin with `OUTBOXD_`, but are not mistyped settings.
-pub(crate) fn is_service_link(Given { name, value, origin }: &Given) -> bool {
+pub(crate) fn is_service_link(Given { name, value, origin, .. }: &Given) -> bool {
     let is_port =
         name.ends_with("_PORT") && matches!(value.split_once("://"), Some(("tcp" | "udp" | "sctp", _)));
     let is_numbered = name.split("_PORT_").skip(1).any(|rest| rest.starts_with(char::is_numeric));
@@ -223,7 +237,7 @@ pub(crate) fn holds_password(text: &str) -> bool {
 
 /// Lists the origin of each setting that was given, such as `--workers` or `window in outboxd.toml line 3`, followed by
 /// the `PG*` variables that are set. The list contains no values.
-pub fn origins(given: &[Given]) -> Vec<String> {
+pub(crate) fn origins(given: &[Given]) -> Vec<String> {
     let in_effect = SETTINGS.iter().filter_map(|setting| effective(given, setting.name));
     // PGPASSFILE is left out, because the binary always sets it, whether or not the user did.
     let is_set_fallback =
@@ -236,7 +250,7 @@ pub fn origins(given: &[Given]) -> Vec<String> {
 
 /// Returns the URL settings that were given as flags with a password. Every user of the machine can read a process's
 /// command line.
-pub fn exposed_flags(given: &[Given]) -> Vec<&'static Setting> {
+pub(crate) fn exposed_flags(given: &[Given]) -> Vec<&'static Setting> {
     let flags = given.iter().filter(|entry| entry.origin == Origin::Flag && holds_password(&entry.value));
     flags.filter_map(setting_of).filter(|setting| setting.is_url()).collect()
 }
@@ -246,7 +260,7 @@ mod tests {
     use super::*;
 
     fn given(name: &str, value: &str, origin: Origin) -> Given {
-        Given { name: name.into(), value: value.into(), origin }
+        Given::new(name, value, origin)
     }
 
     #[test]

@@ -10,11 +10,14 @@ mod source;
 pub(crate) mod stray_chars;
 mod table;
 
-pub use form::parse_duration;
-pub use given::{Given, GivenRoute, Origin, Problem, Problems, exposed_flags, origins};
-pub use new_route::{Declare, NewRoute};
-pub(crate) use setting::Lookup;
-pub use setting::{Group, RouteKey, Setting};
+pub use given::{Problem, Problems};
+pub use new_route::NewRoute;
+pub use setting::{Group, Setting};
 pub use source::Source;
-pub use table::{ROUTE_KEYS, SETTINGS, Settings};
+pub use table::{SETTINGS, Settings};
+
+pub(crate) use form::parse_duration;
+pub(crate) use given::{Given, Origin, exposed_flags, origins};
+pub(crate) use setting::{Lookup, RouteKey};
+pub use table::ROUTE_KEYS;
 pub(crate) use table::{part, read_rows};

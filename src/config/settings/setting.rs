@@ -5,7 +5,6 @@ use super::form::{DATABASE_URL, Parse, SWITCH};
 use super::lists::LIST;
 
 /// The description of one setting: its name, its default and its help text.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Copy)]
 pub struct Setting {
     /// The setting's key in the configuration file. The flag and the environment variable are derived from this name.
@@ -77,15 +76,13 @@ impl Setting {
     }
 
     /// Returns whether the setting is a server's URL. A URL may also be read from a file of its own.
-    #[doc(hidden)]
-    pub fn is_url(&self) -> bool {
+    pub(crate) fn is_url(&self) -> bool {
         self.placeholder == DATABASE_URL.placeholder
     }
 
     /// Returns the URL setting that a password setting belongs to, such as `amqp_url` for `amqp_password_command`.
     /// Returns `None` for other settings.
-    #[doc(hidden)]
-    pub fn password_for(&self) -> Option<&'static Self> {
+    pub(crate) fn password_for(&self) -> Option<&'static Self> {
         let (prefix, _) = self.name.split_once("_password_")?;
         Self::named(&format!("{prefix}_url"))
     }
@@ -108,7 +105,6 @@ impl Setting {
 }
 
 /// The description of one key of a `[[route]]` in the configuration file. Routes have neither flags nor variables.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Copy)]
 pub struct RouteKey {
     /// The key's name in the configuration file.

@@ -148,7 +148,7 @@ impl Source {
     #[must_use]
     pub fn set(mut self, key: &str, sql: impl Into<String>) -> Self {
         self.entries.retain(|entry| entry.name != key);
-        self.entries.push(Given { name: key.into(), value: sql.into(), origin: Origin::Code });
+        self.entries.push(Given::new(key, sql, Origin::Code));
         self
     }
 

@@ -24,7 +24,7 @@ use super::lists::{ALERTS, QUEUES};
 use super::setting::{Defaults, Group, Lookup, RouteKey, Setting, settings};
 use crate::config::url::is_file_content;
 use crate::config::{Database, LogFormat, OnDead, Secret, TableName};
-use crate::route::{RouteEntry, RouteTable};
+use crate::route::{Route, RouteTable};
 
 settings! {
     // These fields of `Settings` have no row of their own. Each is listed with its initial value.
@@ -37,7 +37,7 @@ settings! {
             claim_max_idle: Duration::ZERO,
             time_zone: None,
         },
-        routing: RouteTable = RouteTable { routes: Vec::new(), fallback: RouteEntry::default(), payload_max: 0 },
+        routing: RouteTable = RouteTable { routes: Vec::new(), fallback: Route::default(), payload_max: 0 },
         sources: Vec<super::Source> = Vec::new(),
         // A window that the user has set is a fixed limit; the default window may grow.
         is_window_given: bool = false,

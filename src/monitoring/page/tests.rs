@@ -15,9 +15,8 @@ use crate::testing::remedies::hostile_text;
 const EVIL: &str = "<script>alert('x')</script>\"&\u{202e}";
 
 fn deployment() -> Deployment {
-    let config = Settings::from(
-        crate::config::Config::new("postgres://u:hunter2@db/app", "amqp://u:hunter2@mq/shop").unwrap(),
-    );
+    let config =
+        Settings::builder("postgres://u:hunter2@db/app", "amqp://u:hunter2@mq/shop").build().unwrap();
     Deployment::of(&config)
 }
 
@@ -217,8 +216,7 @@ fn a_full_queue_shows_as_a_warning_and_later_as_an_error() {
 
 #[test]
 fn each_suggested_command_names_the_table_unless_it_is_the_default() {
-    let mut config =
-        Settings::from(crate::config::Config::new("postgres://u@db/app", "amqp://u@mq/shop").unwrap());
+    let mut config = Settings::builder("postgres://u@db/app", "amqp://u@mq/shop").build().unwrap();
     config.database.table = TableName::parse("other.it's").unwrap();
     let mut numbers = numbers();
     numbers.figures = Some(figures_of(&config));

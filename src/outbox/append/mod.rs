@@ -351,7 +351,7 @@ fn default_writer() -> Writer {
 ///
 /// # Errors
 /// Fails in the same cases as [`append`], and if the database cannot be reached.
-pub fn enqueue(database: &Database, event: &NewEvent) -> Result<String> {
+pub(crate) fn enqueue(database: &Database, event: &NewEvent) -> Result<String> {
     let writer = Writer::new(database.table.clone());
     let event = event.clone();
     let mut pooled = PooledSession::open(database, None, &mut SessionOpener::default())?;

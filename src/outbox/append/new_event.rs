@@ -8,7 +8,6 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use serde_json::{Map, Value};
 
-use crate::event::Outcome;
 use crate::message::{EXCHANGE_MAX, FRAME_MAX, SECRET, SHORT_STRING_MAX, headers_size, properties};
 
 /// The maximum length of an ordering key, in bytes. The table has the same limit, so that the key fits into its index.
@@ -330,11 +329,10 @@ impl NewEvent {
         if holds_nul(headers) {
             return Err("the headers hold a NUL, which the database does not store in text".into());
         }
-        match headers_size(headers.to_string()) {
-            Ok(size) if size > HEADERS_MAX => {
+        match headers_size(headers.to_string())? {
+            size if size > HEADERS_MAX => {
                 Err(format!("the headers take {size} bytes, at most {HEADERS_MAX} can be sent"))
             }
-            Err(Outcome::Invalid(reason)) => Err(reason),
             _ => Ok(()),
         }
     }

@@ -206,9 +206,6 @@ pub(crate) struct Batch {
     pub(crate) stale: HashMap<i64, Identity>,
     /// The claimed events that have an ordering key, grouped by key.
     pub(crate) chains: Vec<Chain>,
-    /// The first row that the claim has locked but may not send, because an earlier event with the same ordering key is
-    /// not in the claim. No other claim can take the row until this claim ends.
-    pub(crate) withheld: Option<i64>,
     /// The keys of which the claim has locked rows, but not the key's head, which is the event that must be sent first.
     /// That event is locked by another claim, not yet due, or DEAD.
     pub(crate) blocked_keys: Vec<String>,
@@ -229,10 +226,9 @@ pub(crate) struct Batch {
 }
 
 /// The events of one ordering key that a claim may send. Each is sent after the confirm of the event before it.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "KeyQueue")]
-pub struct Chain {
+pub(crate) struct Chain {
     /// The ordering key that the events share.
     pub key: String,
     /// The row ids of the events, in ascending order.
@@ -253,7 +249,7 @@ pub(crate) struct LeftEvent {
 /// The reason why a claim did not take an event that was requested by its event id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "NotClaimedReason")]
-pub enum Left {
+pub(crate) enum Left {
     /// No event has the requested event id.
     NotFound,
     /// The event is finished or DEAD, and will not be sent. The value is its status.

@@ -38,7 +38,7 @@ pub(crate) enum Lease {
 ///
 /// Settling consumes the claim. If the claim is dropped instead, its session closes and the server releases the rows.
 #[doc(alias = "ClaimTransaction")]
-pub struct Claim {
+pub(crate) struct Claim {
     pub(in crate::outbox) pooled: PooledSession,
     /// The time just after the rows were locked.
     pub(in crate::outbox) claimed: Instant,
@@ -68,21 +68,8 @@ impl Claim {
     ///
     /// # Errors
     /// Fails if the session is lost. The server then releases the rows by itself.
-    pub fn give_back(mut self) -> Result<()> {
+    pub(crate) fn give_back(mut self) -> Result<()> {
         self.execute("releasing claimed events", "rollback")
-    }
-
-    /// Keeps the server from ending the claim's transaction for being idle. Sends a trivial statement, unless the claim
-    /// was taken or kept alive less than `after` ago.
-    ///
-    /// # Errors
-    /// Fails if the session is lost. The row locks are then lost too, and other relays may send the events.
-    pub fn touch(&mut self, after: Duration) -> Result<()> {
-        if self.touched.elapsed() < after {
-            return Ok(());
-        }
-        self.touched = Instant::now();
-        self.execute("keeping the claimed events locked", "select")
     }
 
     /// Sends a statement about once a second, so that the server does not end the claim's transaction for being idle,

@@ -40,9 +40,6 @@ pub(crate) struct Sendable {
     pub(crate) chains: Vec<Chain>,
     /// The keys whose first unfinished or DEAD event is not among the locked rows. None of their events may be sent.
     pub(crate) blocked_keys: Vec<String>,
-    /// The first row that is locked but may not be sent, because it has to wait for an earlier event with the same
-    /// ordering key.
-    pub(crate) withheld: Option<i64>,
 }
 
 pub(super) fn count_keys(rows: &[Locked]) -> KeyCounts {
@@ -89,7 +86,6 @@ pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[Un
     // In a table without a unique index, two rows can have the same id. One update by id changes both, so the id is
     // listed only once.
     sendable.ids.dedup();
-    sendable.withheld = rows.iter().map(|row| row.id).find(|id| sendable.ids.binary_search(id).is_err());
     sendable
 }
 

@@ -249,7 +249,7 @@ impl Search {
         self.batch.events = fetched;
         self.batch.blocked_keys = sendable.blocked_keys;
         self.explain_left(queries)?;
-        Ok(Batch { chains: sendable.chains, withheld: sendable.withheld, ..self.batch })
+        Ok(Batch { chains: sendable.chains, ..self.batch })
     }
 
     /// Records why events that were requested by event id were not taken. An application that publishes its own events
@@ -290,7 +290,6 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config::Config;
     use crate::event::Event;
     use crate::outbox::Head;
 
@@ -315,7 +314,7 @@ mod tests {
 
         fn claim(&mut self, scope: ClaimScope, rows_max: usize) -> Result<Batch> {
             let request = ClaimRequest::new(scope, rows_max, crate::clock::now());
-            let config = Settings::from(Config::new("postgres://h/d", "amqp://h").unwrap());
+            let config = Settings::builder("postgres://h/d", "amqp://h").build().unwrap();
             take(self, Search::new(&request, &config, usize::MAX))
         }
     }
@@ -449,7 +448,7 @@ mod tests {
     #[test]
     fn a_claim_of_small_events_lets_the_next_claim_grow_again() {
         let request = ClaimRequest::new(span(9, Expected::Unknown), 9, crate::clock::now());
-        let config = Settings::from(Config::new("postgres://h/d", "amqp://h").unwrap());
+        let config = Settings::builder("postgres://h/d", "amqp://h").build().unwrap();
         let batch = take(&mut Table::of(5), Search::new(&request, &config, 1)).unwrap();
         assert_eq!(batch.events.len(), 1);
         assert!(batch.rows_fitting >= MANY_ROWS, "{batch:?}");

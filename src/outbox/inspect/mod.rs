@@ -11,9 +11,9 @@ mod table;
 
 use postgres::Client;
 
+use crate::config::Database;
 use crate::config::Settings;
 use crate::config::url::database::tls::Protection;
-use crate::config::{Claim, Database};
 use crate::error::Result;
 
 use super::connect::session::{DatabaseSession, SessionOpener, within_limits};
@@ -22,11 +22,11 @@ use super::table::QueryResult;
 
 pub(crate) use durability::Durability;
 pub(crate) use peers::{Announcement, Conditions, Likeness, Meeting, Peer, Peers, RelayFacts, StandBy};
-pub use server::ServerFacts;
-pub use table::{Grants, Kind, Onlooker, Plan, Sees};
+pub(crate) use server::ServerFacts;
+pub(crate) use table::{Grants, Kind, Onlooker, Plan, Sees};
 
 /// Inspects a PostgreSQL server and its outbox table. After a query fails, the next query opens a new session.
-pub struct Inspector {
+pub(crate) struct Inspector {
     database: Database,
     config: Settings,
     opening: SessionOpener,
@@ -40,10 +40,6 @@ pub struct Inspector {
 
 impl Inspector {
     /// Creates an inspector. It opens its session when the first query needs one.
-    pub fn new(database: &Database, claim: &Claim) -> Self {
-        Self::with(&claim.over(Settings { database: database.clone(), ..Settings::defaults() }))
-    }
-
     pub(crate) fn with(settings: &Settings) -> Self {
         Self {
             database: settings.database.clone(),

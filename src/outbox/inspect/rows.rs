@@ -39,7 +39,7 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
-    pub fn kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
+    pub(crate) fn kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
         let statement = self.statements().of(sql::inspect::KINDS);
         let kinds_max = i64::try_from(kinds_max).unwrap_or(i64::MAX);
         let left_out = self.unreadable.clone();

@@ -14,7 +14,7 @@ use super::peers::{self, Peers};
 use crate::outbox::connect::failure::standby_missing;
 use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::connect::target::Commits;
-use crate::outbox::operate::{OldSnapshot, SnapshotHolder, read_holders};
+use crate::outbox::operate::{SnapshotHolder, read_holders};
 use crate::outbox::read_only;
 use crate::outbox::sql::{self, ClientExt, from_row, limits_begin, quoted_table, values};
 
@@ -22,9 +22,8 @@ use crate::outbox::sql::{self, ClientExt, from_row, limits_begin, quoted_table, 
 const CLOCK_READINGS: usize = 3;
 
 /// Facts about the server and our session.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ServerFacts {
+pub(crate) struct ServerFacts {
     /// The server's version, such as `15.18`.
     pub version: String,
     /// The major version, such as 15.
@@ -45,7 +44,7 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
-    pub fn server(&mut self) -> Result<ServerFacts> {
+    pub(crate) fn server(&mut self) -> Result<ServerFacts> {
         self.in_transaction("reading the server's version and clock", |client| {
             let row = client.row(sql::inspect::SERVER, values![])?;
             let (round_trip, clock_ahead_s) = clock(client)?;
@@ -58,7 +57,7 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the server cannot be reached or the session is read-only. The error gives the reason.
-    pub fn try_writing(&mut self) -> Result<()> {
+    pub(crate) fn try_writing(&mut self) -> Result<()> {
         let Err(error) = self.session()?.ensure_not_read_only() else { return Ok(()) };
         match self.in_transaction(read_only::WHAT, read_only::remedy) {
             Ok(Some(remedy)) => Err(error.with_remedy(remedy)),
@@ -91,7 +90,7 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the server cannot be reached, or does not know the configured time zone.
-    pub fn zone(&mut self) -> Result<(String, String)> {
+    pub(crate) fn zone(&mut self) -> Result<(String, String)> {
         let begin = limits_begin(&self.database);
         let what = "setting the time zone";
         // Our errors omit the values that the server quotes, so the zone is made part of the operation's name.
@@ -108,7 +107,7 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
-    pub fn is_direct(&mut self) -> Result<bool> {
+    pub(crate) fn is_direct(&mut self) -> Result<bool> {
         self.session()?;
         let database = Database { time_zone: None, ..self.database.clone() };
         let mut session = match SessionOpener::default().open_with_pooler_marker(&database) {
@@ -134,11 +133,6 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
-    pub fn old_snapshots(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
-        self.snapshot_holders(age, transactions).map(SnapshotHolder::own)
-    }
-
-    /// Works like [`Inspector::old_snapshots`], but also returns the sessions that are only a possible cause.
     pub(crate) fn snapshot_holders(
         &mut self,
         age: Duration,

@@ -24,33 +24,34 @@ const WRITTEN: &[&str] =
     &["status", "fail_count", "available_at", "last_retried_at", "published_at", "last_error"];
 
 /// A role's privileges on one table.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Grants {
+pub(crate) struct Grants {
     /// The schema that contains the table.
     pub schema: String,
     /// This is true if the configured table name resolves to this table.
     pub is_meant: bool,
     /// The rows that row security lets the role see.
     pub sees: Sees,
-    /// The `grant` statements that the role still needs to run a relay. The privilege to purge is not included.
-    pub missing: Vec<String>,
+    /// The privileges that the role still needs to run a relay. The privilege to purge is not included.
+    pub missing: Vec<MissingGrant>,
     /// The `grant` statement that lets the role purge, or `None` if the role already has that privilege.
     pub missing_to_purge: Option<String>,
     /// The size of the table and its partitions in bytes, without indexes and TOAST data.
     pub bytes: u64,
 }
 
-/// Adds the name of each missing privilege to [`Grants`], which must not gain a field.
-pub(crate) struct NamedGrants {
-    pub(crate) grants: Grants,
-    /// The name of the privilege that each statement in [`Grants::missing`] grants, such as "select on the table".
-    pub(crate) missing_names: Vec<String>,
+/// A privilege that a role lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct MissingGrant {
+    /// The privilege in words, such as "select on the table".
+    pub(crate) privilege: String,
+    /// The `grant` statement that gives the role this privilege.
+    pub(crate) statement: String,
 }
 
 /// The events that row security lets a role see and change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Sees {
+pub(crate) enum Sees {
     /// The role sees all events, because row security does not apply to it.
     All,
     /// The role sees only the events that its policies allow.
@@ -60,9 +61,8 @@ pub enum Sees {
 }
 
 /// The query plan of a claim.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Plan {
+pub(crate) struct Plan {
     /// The index that a claim should use.
     pub index: String,
     /// This is true if the plan uses that index.
@@ -72,7 +72,7 @@ pub struct Plan {
 /// A trigger, rule or policy that applies to the relay's updates and may reject them. Each variant holds the object's
 /// quoted name.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Onlooker {
+pub(crate) enum Onlooker {
     /// A trigger. If it is defined on a partition or another child table, the text has the form `name on child`.
     Trigger(String),
     /// A rule on the table.
@@ -82,9 +82,8 @@ pub enum Onlooker {
 }
 
 /// A group of unfinished events with the same type, exchange and routing key.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Kind {
+pub(crate) struct Kind {
     /// The event type, truncated to 256 characters.
     pub event_type: String,
     /// The value of the column `exchange`, which overrides the route's exchange.
@@ -103,12 +102,7 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
-    pub fn grants(&mut self, role: &str) -> Result<Vec<Grants>> {
-        Ok(self.rights(role)?.into_iter().map(|named| named.grants).collect())
-    }
-
-    /// Works like [`Inspector::grants`], and also names each missing privilege.
-    pub(crate) fn rights(&mut self, role: &str) -> Result<Vec<NamedGrants>> {
+    pub(crate) fn grants(&mut self, role: &str) -> Result<Vec<Grants>> {
         let table = self.database.table.clone();
         let role = role.to_owned();
         self.in_transaction("looking at the role's privileges", move |client| {
@@ -142,7 +136,7 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the table is missing or unusable. The error says what the table lacks and how to fix that.
-    pub fn payload_type(&mut self) -> Result<&'static str> {
+    pub(crate) fn payload_type(&mut self) -> Result<&'static str> {
         let table = self.database.table.clone();
         let definition = self.on_session("looking at the table", move |client, begin| {
             check::complete(client, begin, &table)
@@ -184,7 +178,7 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
-    pub fn onlookers(&mut self) -> Result<Vec<Onlooker>> {
+    pub(crate) fn onlookers(&mut self) -> Result<Vec<Onlooker>> {
         let table = self.database.table.clone();
         let deletes = self.config.deletes_confirmed();
         self.in_transaction("looking at the table's triggers", move |client| {
@@ -219,7 +213,7 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
-    pub fn plan(&mut self) -> Result<Plan> {
+    pub(crate) fn plan(&mut self) -> Result<Plan> {
         let statements = self.statements();
         let settings = self.config.clone();
         let index = suffixed(&self.database.table, "unfinished");
@@ -258,12 +252,11 @@ impl Inspector {
     }
 }
 
-fn grants(row: &Row, name: &str, role: &str) -> QueryResult<NamedGrants> {
+fn grants(row: &Row, name: &str, role: &str) -> QueryResult<Grants> {
     let schema: String = row.try_get("schema")?;
     let table = quoted_table(&TableName { schema: Some(schema.clone()), name: name.into() });
     let grant = |right: &str, on: &str| format!("grant {right} on {on} to {}", quote_identifier(role));
     let mut missing = Vec::new();
-    let mut missing_names = Vec::new();
     for (column, right, object, in_words) in [
         ("may_use_schema", "usage", &format!("schema {}", quote_identifier(&schema)), "the table's schema"),
         ("may_read", "select", &table, "the table"),
@@ -271,13 +264,15 @@ fn grants(row: &Row, name: &str, role: &str) -> QueryResult<NamedGrants> {
         ("may_write", &format!("update ({}, expired_at)", WRITTEN.join(", ")), &table, "the table"),
     ] {
         if !row.try_get::<_, bool>(column)? {
-            missing.push(grant(right, object));
-            missing_names.push(format!("{right} on {in_words}"));
+            missing.push(MissingGrant {
+                privilege: format!("{right} on {in_words}"),
+                statement: grant(right, object),
+            });
         }
     }
 
     let may_delete: bool = row.try_get("may_delete")?;
-    let grants = Grants {
+    Ok(Grants {
         schema,
         is_meant: row.try_get("is_meant")?,
         missing,
@@ -291,8 +286,7 @@ fn grants(row: &Row, name: &str, role: &str) -> QueryResult<NamedGrants> {
             )),
         },
         bytes: u64::try_from(row.try_get::<_, i64>("bytes")?).unwrap_or(0),
-    };
-    Ok(NamedGrants { grants, missing_names })
+    })
 }
 
 /// Returns true if `plan` has an index scan on `index`. The server quotes the name only if necessary, so both spellings

@@ -65,8 +65,7 @@ impl Outbox {
     /// Fails with `Kind::Invalid` if a name is both the row id of one event and the event id of another. The error then
     /// gives an unambiguous name for each. Also fails if the database cannot be reached, returns an error, or lacks the
     /// table.
-    #[doc(hidden)]
-    pub fn named(&mut self, names: &[String]) -> Result<Vec<Vec<i64>>> {
+    pub(crate) fn named(&mut self, names: &[String]) -> Result<Vec<Vec<i64>>> {
         named::named(self, names)
     }
 }

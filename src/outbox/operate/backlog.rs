@@ -10,7 +10,6 @@ use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
 
 /// The number of events that have one status.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusCount {
     /// The status as it is stored, or `(null)` for events without a status.
@@ -20,7 +19,6 @@ pub struct StatusCount {
 }
 
 /// The numbers of WAITING, FAILED and DEAD events.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unfinished {
     /// The number of WAITING events.
@@ -32,7 +30,6 @@ pub struct Unfinished {
 }
 
 /// The unfinished events, counted by the reason why they are still waiting.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Backlog {
     /// The number of events that may be sent now, including the events that a relay is sending.
@@ -94,7 +91,6 @@ pub(crate) struct Wait {
 }
 
 /// The version of the PostgreSQL server, and whether it accepts writes.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerInfo {
     /// The server's version, such as `15.18`.

@@ -11,16 +11,15 @@ use crate::outbox::Outbox;
 use crate::outbox::sql::{self, bigint, integer, values};
 
 /// The search for blocked keys reads at most this many keys, and at most this many FAILED or DEAD events.
-pub const KEYS_MAX: u64 = 5_000;
+pub(crate) const KEYS_MAX: u64 = 5_000;
 
 /// [`BlockedKeys::heads`] describes at most this many blocked keys.
 const DESCRIBED: i64 = 20;
 
 /// The events behind a blocking event are counted exactly up to this number.
-pub const DEPTH_MAX: u64 = 1_000;
+pub(crate) const DEPTH_MAX: u64 = 1_000;
 
 /// The ordering keys that are blocked, because their first event is DEAD, backing off or scheduled.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BlockedKeys {
     /// The number of blocked keys that were found within the search's limit of 5,000 keys.
@@ -33,7 +32,6 @@ pub struct BlockedKeys {
 }
 
 /// A blocked key, and the event that blocks it.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BlockedKey {
     /// The ordering key.

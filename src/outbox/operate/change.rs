@@ -18,12 +18,8 @@ pub(super) use left::NamedLeft;
 /// A report gives at most this many events as examples.
 pub(super) const EXAMPLES: usize = 10;
 
-/// The statuses of the events that can be retried. SKIPPED events can be retried too, but are not listed, because the
-/// array's length is part of the public API.
-pub const RETRYABLE: [Status; 4] = [Status::Dead, Status::Failed, Status::Expired, Status::Published];
-
-/// All statuses of the events that can be retried, including SKIPPED.
-pub(crate) const RETRY_STATUSES: [Status; 5] =
+/// The statuses of the events that can be retried.
+pub(crate) const RETRYABLE: [Status; 5] =
     [Status::Dead, Status::Failed, Status::Expired, Status::Published, Status::Skipped];
 
 /// The change that a retry makes to an event's deadline, which is the column `expired_at`.
@@ -39,7 +35,6 @@ pub enum Deadline {
 }
 
 /// The arguments of [`Outbox::retry`], which makes events due again.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Retry {
     /// Selects the events to retry. A filter without a status selects DEAD events, and FAILED events that are backing
@@ -58,10 +53,9 @@ pub struct Retry {
 }
 
 /// The statuses of the events that can be skipped.
-pub const SKIPPABLE: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dead];
+pub(crate) const SKIPPABLE: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dead];
 
 /// The arguments of [`Outbox::skip`], which marks events as SKIPPED so that they are not sent.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Skip {
     /// Selects the events to skip. Only WAITING, FAILED and DEAD events can match. If the filter lists no status, all
@@ -81,10 +75,9 @@ pub struct Skip {
 }
 
 /// The statuses of the events that can be purged. DEAD events are purged only if the filter names that status.
-pub const PURGEABLE: [Status; 4] = [Status::Published, Status::Expired, Status::Skipped, Status::Dead];
+pub(crate) const PURGEABLE: [Status; 4] = [Status::Published, Status::Expired, Status::Skipped, Status::Dead];
 
 /// The arguments of [`Outbox::purge`], which deletes old events.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Purge {
     /// Selects the events to delete. A filter without a status selects PUBLISHED, EXPIRED and SKIPPED events. DEAD
@@ -102,7 +95,6 @@ pub struct Purge {
 }
 
 /// The result of a retry, skip or purge. After a dry run, it describes the changes that would be made.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Changes {
     /// The number of events that match the filter and that the command applies to.

@@ -126,7 +126,6 @@ impl PageIndex {
 }
 
 /// Selects events. An event matches if it meets all conditions that are set. The default filter matches every event.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
     /// The event must be one of these. An empty list allows any event.

@@ -21,7 +21,6 @@ const SHOWN: [&str; 4] = ["exchange", "routing_key", "headers", "payload"];
 const UNREADABLE: &str = "\u{FFFD}(unreadable)";
 
 /// The arguments of [`Outbox::list`].
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct List {
     /// Selects the events to list.
@@ -36,7 +35,6 @@ pub struct List {
 }
 
 /// One event in a [`Listing`]. In its texts, U+FFFD marks a value or bytes that cannot be read.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Listed {
     /// The row id.
@@ -64,7 +62,6 @@ pub struct Listed {
 }
 
 /// The result of [`Outbox::list`].
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Listing {
     /// The matching events, in the requested order.

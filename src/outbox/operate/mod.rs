@@ -29,21 +29,22 @@ mod standing;
 pub(crate) mod unpublished;
 mod walk;
 
-pub(crate) use blocked::with_new_causes;
-pub use blocked::{BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX};
-pub use change::{Changes, Deadline, PURGEABLE, Purge, RETRYABLE, Retry, SKIPPABLE, Skip};
+pub use blocked::{BlockedKey, BlockedKeys};
+pub use change::{Changes, Deadline, Purge, Retry, Skip};
 pub use filter::{Filter, Reference, Status, When};
 pub use list::{List, Listed, Listing};
-pub use show::{Show, Shown, Way};
-pub(crate) use snapshots::SnapshotHolder;
-pub(super) use snapshots::read_holders;
-pub use snapshots::{OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS};
+pub use show::{Show, Shown};
+pub use snapshots::OldSnapshot;
 pub use standing::{Moment, Standing};
+
+pub(super) use snapshots::read_holders;
 pub(crate) use {
-    change::{ChangeReport, ChangeScope, RETRY_STATUSES},
+    blocked::{DEPTH_MAX, KEYS_MAX, with_new_causes},
+    change::{ChangeReport, ChangeScope, PURGEABLE, RETRYABLE, SKIPPABLE},
     edit::ShouldContinue,
     list::listed,
     purge::{PURGE_GRANT, purge, purge_by_retention},
     retry::retry,
     skip::skip,
+    snapshots::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, SnapshotHolder},
 };

@@ -2,7 +2,7 @@
 
 mod erased;
 
-use super::change::{ChangeReport, ChangeScope, Deadline, RETRY_STATUSES, Retry};
+use super::change::{ChangeReport, ChangeScope, Deadline, RETRYABLE, Retry};
 use super::edit::{Action, Edit, ShouldContinue};
 use super::filter::{Filter, Status};
 use super::list::Listed;
@@ -111,7 +111,7 @@ fn selection(retry: &Retry, scope: ChangeScope) -> Option<Selection> {
     };
     Some(Selection {
         what: WHAT,
-        filter: retry.filter.within(&RETRY_STATUSES, usual)?,
+        filter: retry.filter.within(&RETRYABLE, usual)?,
         cause: scope.cause,
         // A repeated retry must report the events that an earlier rate still delays.
         finds_retried: true,

@@ -8,9 +8,9 @@ use super::list::{Listed, text};
 use super::named::rows_of;
 use super::query::{Fields, Query};
 use super::standing::{Moment, Standing};
-use crate::config::{self, OnDead};
+use crate::config::OnDead;
 use crate::error::Result;
-use crate::event::Attempt;
+use crate::event::Outcome;
 use crate::event::Row;
 use crate::event::{Event, Headers, Payload};
 use crate::message::secret::has_mark;
@@ -21,7 +21,6 @@ use crate::outbox::sql::{self, quoted_table, values};
 use crate::route::RouteTable;
 
 /// The arguments of [`Outbox::show`].
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Show {
     /// The event to show.
@@ -31,7 +30,6 @@ pub struct Show {
 }
 
 /// All details of one event, as [`Outbox::show`] returns them.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Clone, PartialEq)]
 pub struct Shown {
     /// The fields that [`Outbox::list`] also returns.
@@ -58,19 +56,6 @@ pub struct Shown {
     pub standing: Standing,
 }
 
-/// The destination of a message in RabbitMQ.
-// This struct must not gain a field, because released programs may list all of its fields.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct Way {
-    /// The name of the exchange. It is empty for the default exchange.
-    pub exchange: String,
-    /// The message's routing key.
-    pub routing_key: String,
-    /// If this is true, the broker returns the message when it cannot route it to any queue.
-    pub mandatory: bool,
-}
-
 /// The payload is left out, because it may hold a secret.
 impl fmt::Debug for Shown {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -89,16 +74,6 @@ impl fmt::Debug for Shown {
 }
 
 impl Shown {
-    /// Returns the exchange and the routing key with which the event would be published under `routing`.
-    ///
-    /// # Errors
-    /// Returns the reason as a text if the event cannot be sent.
-    #[doc(hidden)]
-    pub fn way(&self, routing: &config::Routing) -> std::result::Result<Way, String> {
-        let Message { exchange, routing_key, mandatory, .. } = self.message(&routing.clone().into())?;
-        Ok(Way { exchange, routing_key, mandatory })
-    }
-
     pub(crate) fn is_secret(&self) -> bool {
         has_mark(&self.headers, SECRET)
     }
@@ -129,7 +104,7 @@ impl Shown {
             Some(_) => Payload::Stored(self.payload.clone().unwrap_or_default()),
         };
         let row = Row { created_at_us: created_at.map(|time| time.timestamp_micros()), ..event.into() };
-        Message::of(&row, payload, routing).map_err(Attempt::into_text)
+        Message::of(&row, payload, routing).map_err(Outcome::into_text)
     }
 }
 

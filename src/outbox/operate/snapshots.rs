@@ -13,7 +13,6 @@ use crate::outbox::Outbox;
 use crate::outbox::sql::{self, ClientExt, bigint, from_row, seconds, values};
 
 /// A session, standby, prepared transaction or replication slot that keeps vacuum from removing dead rows.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OldSnapshot {
     /// The kind of the snapshot's holder: `session`, `standby`, `prepared transaction` or `replication slot`.
@@ -90,10 +89,10 @@ pub(in crate::outbox) fn read_holders(
 }
 
 /// A snapshot counts as old once it has held up vacuum for this long.
-pub const SNAPSHOT_AGE: Duration = Duration::from_secs(5 * 60);
+pub(crate) const SNAPSHOT_AGE: Duration = Duration::from_secs(5 * 60);
 
 /// A snapshot whose age is not visible counts as old after this many transactions.
-pub const SNAPSHOT_TRANSACTIONS: u64 = 100_000;
+pub(crate) const SNAPSHOT_TRANSACTIONS: u64 = 100_000;
 
 /// The value of [`OldSnapshot::kind`] for a session.
 const SESSION: &str = "session";

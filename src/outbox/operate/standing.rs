@@ -53,7 +53,6 @@ pub enum Standing {
 }
 
 /// The future time at which an event becomes due.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Moment {
     /// The time in UTC.

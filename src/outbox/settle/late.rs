@@ -29,10 +29,9 @@ pub(crate) struct LateConfirm {
 }
 
 /// The result of marking events as published after their claim has ended.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Default)]
 #[doc(alias = "PendingConfirmsResult")]
-pub struct Late {
+pub(crate) struct Late {
     /// The rows that are PUBLISHED now, or that were deleted because `retention` is zero.
     pub written: Vec<i64>,
     /// The rows whose confirm the table rejected.

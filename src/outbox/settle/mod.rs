@@ -28,10 +28,9 @@ use early::Attempts;
 const WHAT: &str = "settling events";
 
 /// The result of a settle: how many outcomes it wrote, and which rows it could not write.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Default)]
 #[doc(alias = "SettleResult")]
-pub struct Settled {
+pub(crate) struct Settled {
     /// The number of events for each kind of outcome.
     pub tally: Tally,
     /// The rows whose outcome the table rejected. Their status is unchanged.
@@ -42,10 +41,9 @@ pub struct Settled {
 }
 
 /// A row whose outcome the table rejected.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "RejectedRow")]
-pub struct Unsettled {
+pub(crate) struct Unsettled {
     /// The row's id.
     pub row: i64,
     /// The outcome that the settle tried to write.

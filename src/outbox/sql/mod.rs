@@ -307,8 +307,7 @@ mod tests {
     }
 
     fn database(time_zone: Option<&str>) -> Database {
-        let config =
-            crate::config::Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
+        let config = Settings::builder("postgres://h/d", "amqp://h").build().unwrap();
         Database { table: table("t"), time_zone: time_zone.map(Into::into), ..config.database }
     }
 

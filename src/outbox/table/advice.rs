@@ -6,7 +6,7 @@ use super::ddl::Index;
 use super::definition::{Relation, TableDefinition};
 use super::zones::{self, Age};
 use super::{check, ids, index, installed, partition, protect, row_security};
-use crate::config::{Database, Settings};
+use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
 use crate::outbox::Outbox;
@@ -40,7 +40,7 @@ impl Outbox {
     }
 
     /// Reads the table's columns again, and returns the findings of the checks at this depth.
-    fn reread_findings(&mut self, depth: Depth) -> Result<Vec<Finding>> {
+    pub(crate) fn reread_findings(&mut self, depth: Depth) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
         self.with_session(|pooled| {
             let begin = pooled.session.begin_sql();
@@ -48,16 +48,6 @@ impl Outbox {
             pooled.session.call(WHAT, move |client| findings(client, &begin, &settings, depth))
         })
     }
-}
-
-/// Works like [`Outbox::advice`], and also checks the table's constraints and the append function.
-///
-/// # Errors
-/// Fails in the same cases as [`Outbox::advice`].
-#[doc(hidden)]
-pub fn advice(database: &Database) -> Result<Vec<String>> {
-    let mut outbox = Outbox::with(&Settings { database: database.clone(), ..Settings::defaults() });
-    Ok(outbox.reread_findings(Depth::Full)?.iter().map(Finding::to_string).collect())
 }
 
 /// Chooses how thoroughly the table is checked.

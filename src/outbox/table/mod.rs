@@ -1,6 +1,6 @@
 //! Compares the table with what the relay needs, and creates or completes it (`init`).
 
-pub(super) mod advice;
+pub(crate) mod advice;
 pub(super) mod check;
 mod ddl;
 pub(crate) mod definition;

@@ -92,12 +92,6 @@ pub fn notify_sql(table: &TableName) -> String {
     function::printed_notify(table)
 }
 
-/// This released form of [`init_with`] stays for existing programs.
-#[doc(hidden)]
-pub fn init(database: &Database) -> Result<Initialised> {
-    apply(database, false, Caller::Application)
-}
-
 /// Creates the outbox table with its indexes and functions, or adds the parts that an existing table lacks.
 ///
 /// It replaces no function that exists, and only logs a warning if one is out of date. So after an upgrade of outboxd,
@@ -112,13 +106,7 @@ pub fn init(database: &Database) -> Result<Initialised> {
 /// existing table is not an outbox. Also fails if the table has deadlines without a time zone and `time_zone` is not
 /// set, if the functions' names belong to another outbox, or if another session blocks `init` for over an hour.
 pub fn init_with(settings: &Settings) -> Result<Initialised> {
-    init(&settings.database)
-}
-
-/// This released form of [`init_notify_with`] stays for existing programs.
-#[doc(hidden)]
-pub fn init_notify(database: &Database) -> Result<Initialised> {
-    apply(database, true, Caller::Application)
+    apply(&settings.database, false, Caller::Application)
 }
 
 /// Works like [`init_with`], and adds the trigger that notifies relays of commits. Do not use it if writers use
@@ -127,7 +115,7 @@ pub fn init_notify(database: &Database) -> Result<Initialised> {
 /// # Errors
 /// Fails in the same cases as [`init_with`].
 pub fn init_notify_with(settings: &Settings) -> Result<Initialised> {
-    init_notify(&settings.database)
+    apply(&settings.database, true, Caller::Application)
 }
 
 pub(crate) fn apply(database: &Database, notifies: bool, caller: Caller) -> Result<Initialised> {

@@ -7,8 +7,9 @@ use crate::clock;
 use crate::config::OnDead;
 use crate::config::Settings;
 use crate::error::{Error, Kind};
+use crate::event::last_error::{RESENT, RETRIED, UNCONFIRMED, was_retried};
 use crate::event::{Event, Headers};
-use crate::policy::{RESENT, RETRIED, Settlement, UNCONFIRMED, was_retried};
+use crate::policy::Settlement;
 use crate::testing::simulated::Chance;
 
 use crate::outbox::{Late, LateConfirm, Unsettled};

@@ -14,7 +14,7 @@ use amiquip::{
 use crossbeam_channel::{Receiver, bounded};
 
 use crate::message::Message;
-use crate::route::ExchangeType;
+use crate::route::Declare;
 
 use super::convert::{self, Closed};
 use super::frame_filter::restore_close_reason;
@@ -31,9 +31,8 @@ pub(in crate::publisher) type Counted = Result<Option<QueueCounts>, Closed>;
 const REASON_LIMIT: Duration = Duration::from_millis(500);
 
 /// The product name and version that the broker reports at login.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BrokerInfo {
+pub(crate) struct BrokerInfo {
     /// The broker's product name, such as `RabbitMQ`.
     pub product: String,
     /// The broker's version, such as `3.10.8`.
@@ -88,7 +87,7 @@ impl Client {
     pub(in crate::publisher) fn declare_exchange(
         &mut self,
         exchange: &str,
-        kind: ExchangeType,
+        kind: Declare,
     ) -> Result<(), Closed> {
         self.declare_exchange_with(exchange, kind, FieldTable::new())
     }
@@ -99,7 +98,7 @@ impl Client {
     pub(in crate::publisher) fn declare_exchange_invalidly(
         &mut self,
         exchange: &str,
-        kind: ExchangeType,
+        kind: Declare,
     ) -> Result<(), Closed> {
         let arguments = FieldTable::from([("alternate-exchange".into(), AmqpValue::LongInt(0))]);
         self.declare_exchange_with(exchange, kind, arguments)
@@ -108,7 +107,7 @@ impl Client {
     fn declare_exchange_with(
         &mut self,
         exchange: &str,
-        kind: ExchangeType,
+        kind: Declare,
         arguments: FieldTable,
     ) -> Result<(), Closed> {
         let kind = amiquip::ExchangeType::Custom(kind.name().into());

@@ -72,9 +72,9 @@ fn on_a_healthy_connection_only_the_messages_that_the_broker_rejects_fail() {
             let outcome = scenario.outcomes.get(key);
             let expected = match nature {
                 Nature::Fine => matches!(outcome, Some(Outcome::Confirmed(_))),
-                Nature::Full => matches!(outcome, Some(Outcome::Busy(_))),
+                Nature::Full => matches!(outcome, Some(Outcome::Nacked { .. })),
                 Nature::Unroutable | Nature::NoExchange | Nature::Malformed | Nature::Killer => {
-                    matches!(outcome, Some(Outcome::Refused(_)))
+                    matches!(outcome, Some(Outcome::Refused(..)))
                 }
             };
             assert!(expected, "seed {seed}: {key:?}, {nature:?}, is {outcome:?}");
@@ -88,7 +88,7 @@ fn a_new_connection_sends_only_one_job_until_the_broker_answers() {
     dispatcher.accept((1..=3).map(job).collect());
     assert_eq!(dispatcher.next_job(&ExchangeCache::default()).map(|job| job.id.row), Some(1));
     assert!(dispatcher.next_job(&ExchangeCache::default()).is_none());
-    dispatcher.record_answers(vec![(JobId { claim: 1, row: 1 }, Attempt::busy("nacked"))]);
+    dispatcher.record_answers(vec![(JobId { claim: 1, row: 1 }, Outcome::Nacked { is_slow: false })]);
     assert_eq!(dispatcher.next_job(&ExchangeCache::default()).map(|job| job.id.row), Some(2));
     assert_eq!(dispatcher.next_job(&ExchangeCache::default()).map(|job| job.id.row), Some(3));
 }
@@ -131,9 +131,9 @@ fn close_channel(dispatcher: &mut Dispatcher, in_flight: Job) {
 }
 
 #[track_caller]
-fn next_attempt(dispatcher: &mut Dispatcher) -> Attempt {
+fn next_outcome(dispatcher: &mut Dispatcher) -> Outcome {
     match dispatcher.next_result() {
-        Some(JobResult::Attempt(_, attempt)) => attempt,
+        Some(JobResult::Outcome(_, outcome)) => outcome,
         other => panic!("{other:?}"),
     }
 }
@@ -143,7 +143,7 @@ fn an_abandoned_job_is_not_sent_again_when_its_channel_closes() {
     let mut dispatcher = Dispatcher::new();
     dispatcher.accept(vec![job(1)]);
     let sent = dispatcher.next_job(&ExchangeCache::default()).unwrap();
-    dispatcher.abandon("stopping");
+    dispatcher.abandon(&MissingConfirm::HadToGoOn);
     close_channel(&mut dispatcher, sent);
     assert!(dispatcher.begin_isolated_resend().is_none() && !dispatcher.awaits_late());
 }
@@ -160,7 +160,7 @@ fn a_probe_whose_channel_closes_is_sent_again_as_a_probe() {
 fn a_waiting_probe_is_cancelled_with_the_other_unsent_jobs() {
     let mut dispatcher = with_probe();
     dispatcher.cancel_unsent(Vec::new());
-    assert!(matches!(next_attempt(&mut dispatcher).outcome, Outcome::Unsent));
+    assert!(matches!(next_outcome(&mut dispatcher), Outcome::Unsent));
 }
 
 #[test]
@@ -168,15 +168,15 @@ fn a_nacked_job_that_is_cancelled_before_its_resend_counts_as_nacked() {
     let mut dispatcher = Dispatcher::new();
     dispatcher.accept(vec![Job { was_nacked: true, ..job(1) }]);
     dispatcher.cancel_unsent(Vec::new());
-    assert_eq!(next_attempt(&mut dispatcher).reason, Some(Reason::Nacked));
+    assert_eq!(next_outcome(&mut dispatcher).reason(), Some(Reason::Nacked));
 }
 
 #[test]
 fn a_lost_connection_ends_a_probe_for_which_nobody_waits() {
     let mut dispatcher = with_probe();
     let sent = dispatcher.next_probe().unwrap();
-    dispatcher.stop_waiting_for_probe(sent.id, Attempt::unknown(&MissingConfirm::Overdue));
-    next_attempt(&mut dispatcher);
+    dispatcher.stop_waiting_for_probe(sent.id, Outcome::unknown(MissingConfirm::Overdue));
+    next_outcome(&mut dispatcher);
     dispatcher.on_connection_lost(&MissingConfirm::NothingConfirmed);
     assert!(matches!(dispatcher.next_result(), Some(JobResult::ProbeEnded(..))));
 }
@@ -230,7 +230,7 @@ fn a_job_that_may_end_the_connection_is_never_in_flight_with_an_ordinary_job() {
     dispatcher.accept(vec![risky(2), job(3)]);
     assert!(take_ordinary(&mut dispatcher).is_empty() && dispatcher.begin_isolated_resend().is_none());
 
-    dispatcher.record_outcome(job(1).id, Attempt::busy("nacked"));
+    dispatcher.record_outcome(job(1).id, Outcome::Nacked { is_slow: false });
     let resent = dispatcher.begin_isolated_resend().unwrap().suspects.remove(0);
     assert!(take_ordinary(&mut dispatcher).is_empty());
     dispatcher.end_isolated_resend(Vec::new(), SuspectWindow::default());
@@ -292,8 +292,8 @@ fn a_channel_error_that_names_an_exchange_casts_no_suspicion_on_other_jobs() {
 #[test]
 fn no_late_confirm_is_awaited_from_a_lost_connection() {
     let mut dispatcher = with_jobs(vec![job(1)]);
-    dispatcher.stop_waiting_for_probe(job(1).id, Attempt::UNSENT);
-    dispatcher.abandon("stopping");
+    dispatcher.stop_waiting_for_probe(job(1).id, Outcome::Unsent);
+    dispatcher.abandon(&MissingConfirm::HadToGoOn);
     assert!(dispatcher.awaits_late(), "the job is no probe");
     dispatcher.on_connection_lost(&MissingConfirm::WorkersStuck);
     assert!(!dispatcher.awaits_late());

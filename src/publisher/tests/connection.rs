@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::confirm::Ledger;
-use crate::event::Attempt;
+use crate::event::Outcome;
 use crate::event::last_error::MissingConfirm;
 use crate::message::Message;
 
@@ -15,7 +15,7 @@ use crate::publisher::amiquip::convert::ChannelError;
 use crate::publisher::dispatcher::{Dispatcher, IsolatedResend};
 use crate::publisher::preflight::{ExchangeCache, LookupResult};
 use crate::publisher::suspects::SuspectWindow;
-use crate::publisher::worker::attempt;
+use crate::publisher::worker::outcome;
 use crate::publisher::{Job, JobResult, State};
 
 /// A modelled worker, together with the broker's end of its channel.
@@ -209,8 +209,8 @@ impl ModelledConnection {
 
     /// Models a worker's last look at a job. Returns the job if the worker publishes it.
     fn unless_skipped(&mut self, broker: &mut ModelledBroker, mut job: Job) -> Option<Job> {
-        if let Err(attempt) = job.prepare(self.abandoned_below) {
-            self.dispatcher.record_skipped(job.id, attempt);
+        if let Err(outcome) = job.prepare(self.abandoned_below) {
+            self.dispatcher.record_skipped(job.id, outcome);
             return None;
         }
         self.has_published = true;
@@ -405,7 +405,7 @@ impl ModelledConnection {
             worker.waiting_since = now;
         }
         worker.suspect_window = worker.suspect_window.map(|window| window.after_answers(verdicts.len()));
-        let outcomes = verdicts.into_iter().map(|(job, verdict)| (job.id, attempt(&job, verdict)));
+        let outcomes = verdicts.into_iter().map(|(job, verdict)| (job.id, outcome(&job, verdict)));
         self.dispatcher.record_answers(outcomes.collect());
         self.dispatch(broker, now);
     }
@@ -429,7 +429,7 @@ impl ModelledConnection {
             return self.all_workers_mut().for_each(|worker| worker.waiting_since = now);
         }
         let (timeout, limit) = (self.publish_timeout, Duration::from_micros(self.publish_timeout));
-        let overdue = Attempt { is_shared: true, ..Attempt::unknown(&MissingConfirm::Overdue) };
+        let overdue = Outcome::Unknown { why: MissingConfirm::Overdue, is_shared: true };
         let stalled_job = |worker: &ModelledWorker, timeout: u64| {
             worker
                 .ledger
@@ -463,10 +463,10 @@ impl ModelledConnection {
         self.dispatcher.cancel_unsent(untried);
     }
 
-    pub(crate) fn abandon(&mut self, broker: &mut ModelledBroker, reason: &str) {
+    pub(crate) fn abandon(&mut self, broker: &mut ModelledBroker, why: &MissingConfirm) {
         broker.duplicates_max += self.in_flight();
         self.cancel_unsent();
-        self.abandoned_below = self.abandoned_below.max(self.dispatcher.abandon(reason));
+        self.abandoned_below = self.abandoned_below.max(self.dispatcher.abandon(why));
     }
 
     /// Ends the connection. As on a real network, messages that were already sent may still arrive: on each channel, a

@@ -242,10 +242,10 @@ impl Link {
 /// Describes a result by its row and the name of its most specific cause, such as `1 Confirmed` or `2 Denied`.
 fn describe(result: JobResult) -> String {
     let text = match result {
-        JobResult::Attempt(id, attempt) => match (attempt.outcome, attempt.missing_confirm, attempt.reason) {
-            (Outcome::Unknown(_), Some(cause), _) => format!("{} {cause:?}", id.row),
-            (_, _, Some(reason)) => format!("{} {reason:?}", id.row),
-            (outcome, ..) => format!("{} {outcome:?}", id.row),
+        JobResult::Outcome(id, outcome) => match (&outcome, outcome.reason()) {
+            (Outcome::Unknown { why, .. }, _) => format!("{} {why:?}", id.row),
+            (_, Some(reason)) => format!("{} {reason:?}", id.row),
+            _ => format!("{} {outcome:?}", id.row),
         },
         JobResult::Late(id, _) => format!("{} Late", id.row),
         JobResult::ProbeEnded(id, _) => format!("{} ProbeEnded", id.row),

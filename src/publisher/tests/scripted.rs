@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use super::peer::{CHANNEL_MAX, DEADLINE, Link, TIMEOUT, job};
-use crate::event::Attempt;
+use crate::event::Outcome;
 use crate::event::last_error::MissingConfirm;
 use crate::publisher::{Job, JobId, State};
-use crate::route::ExchangeType;
+use crate::route::Declare;
 
 const MALFORMED: (u16, &str) = (406, "PRECONDITION_FAILED");
 const NO_EXCHANGE: (u16, &str) = (404, "NOT_FOUND - no exchange 'x'");
@@ -60,7 +60,7 @@ fn after_abandoning_nothing_more_of_the_claim_is_published_and_an_ack_is_reporte
     let [first, second] = [1, 2].map(|row| link.expect_message(row));
     // The worker takes the third job, which then waits for room.
     link.run_until(|link| link.session.job_receiver.len() == 1);
-    link.session.abandon("stopping");
+    link.session.abandon(&MissingConfirm::HadToGoOn);
     link.expect_results(&["1 Abandoned", "2 Abandoned", "3 Abandoned", "4 Unsent"]);
 
     link.session.publish(vec![of_next_claim(5)]);
@@ -112,7 +112,7 @@ fn after_an_exchange_was_deleted_its_waiting_jobs_fail_without_closing_another_c
 #[test]
 fn a_job_that_closes_its_channel_alone_gets_a_second_try_only_if_its_exchange_is_declared_again() {
     for (error, tries, result) in [(MALFORMED, 1, "1 Other"), (NO_EXCHANGE, 2, "1 NoExchange")] {
-        let mut link = Link::open(|config| config.routing.fallback.declare = Some(ExchangeType::Topic));
+        let mut link = Link::open(|config| config.routing.fallback.declare = Some(Declare::Topic));
         link.session.publish(jobs(1));
         for _ in 0..tries {
             let message = link.expect_message(1);
@@ -172,7 +172,7 @@ fn a_probe_that_nobody_waits_for_holds_up_no_job_and_still_reports_its_end() {
     link.session.publish(vec![job(1).into_probe(TIMEOUT)]);
     let probe = link.expect_message(1);
     link.session.publish(vec![Job { alone: true, risky: true, ..job(2) }]);
-    link.session.stop_waiting_for_probe(job(1).id, Attempt::unknown(&MissingConfirm::Overdue));
+    link.session.stop_waiting_for_probe(job(1).id, Outcome::unknown(MissingConfirm::Overdue));
     link.expect_results(&["1 Overdue"]);
     link.confirm(2);
     link.peer().ack(probe);
@@ -223,7 +223,7 @@ fn an_overdue_confirm_resets_the_connection_and_no_further_job_is_sent() {
 
     link.session.publish(vec![job(3)]);
     link.expect_results(&["3 Unsent"]);
-    assert!(link.session.check_exchange("other").is_err());
+    assert!(link.session.find_exchange("other").is_err());
     assert_eq!(*link.session.state(), State::Lost(MissingConfirm::Timeout(SHORT).cause()));
 }
 

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
-use crate::event::Attempt;
+use crate::event::Outcome;
+use crate::event::last_error::MissingConfirm;
 use crate::message::Message;
 use crate::testing::simulated::{Pause, Wish};
 
@@ -163,15 +164,15 @@ impl Session<'_> {
         self.with(|it, _, _| it.cancel_unsent());
     }
 
-    pub(crate) fn abandon(&mut self, reason: &str) {
-        self.with(|it, broker, _| it.abandon(broker, reason));
+    pub(crate) fn abandon(&mut self, why: &MissingConfirm) {
+        self.with(|it, broker, _| it.abandon(broker, why));
     }
 
-    pub(crate) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {
+    pub(crate) fn stop_waiting_for_probe(&mut self, id: JobId, outcome: Outcome) {
         self.with(|it, broker, now| {
             // The probe's row is unlocked now, so another relay may send the event too.
             broker.duplicates_max += 1;
-            it.dispatcher.stop_waiting_for_probe(id, attempt);
+            it.dispatcher.stop_waiting_for_probe(id, outcome);
             it.dispatch(broker, now);
         });
     }

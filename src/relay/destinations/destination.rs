@@ -40,7 +40,7 @@ impl Destination {
     pub(super) fn of(event: &Event, routing: &RouteTable) -> Self {
         let text = DestinationText::of(event);
         let route = routing.route(&event.event_type);
-        let uses_ordering_key = route.routing_key.fill_all("", None, Some("")).is_err();
+        let uses_ordering_key = route.routing_key.fill("", None, Some("")).is_err();
         if !text.has_own_routing_key && !uses_ordering_key {
             return Self { group: text.head.clone(), key: text.head };
         }

@@ -42,7 +42,7 @@ use crate::clock;
 use crate::config::Settings;
 use crate::diagnosis::broker::RejectedDestination;
 use crate::event::last_error::{self, MissingConfirm};
-use crate::event::{Attempt, Event, Reason, Row, Version};
+use crate::event::{Event, Outcome, Reason, Row, Version};
 use crate::outbox::PausedDestinations;
 use crate::policy;
 use crate::publisher::JobId;
@@ -378,18 +378,20 @@ impl Destinations {
     }
 
     /// Learns from the outcome that a claim gets for one of its events.
-    pub(super) fn received(&mut self, job: JobId, event: &Event, attempt: &Attempt) {
+    pub(super) fn received(&mut self, job: JobId, event: &Event, outcome: &Outcome) {
         let probed = if self.is_probe(job, event) { self.probed_by(job) } else { None };
-        match (probed, &attempt.missing_confirm) {
-            (Some(probed), Some(MissingConfirm::Abandoned(_))) => probed.stop_waiting(),
-            (Some(_), _) => drop(self.end_probe(job, attempt)),
+        match (probed, outcome.missing_confirm()) {
+            (Some(probed), Some(MissingConfirm::HadToGoOn | MissingConfirm::Alarm(_))) => {
+                probed.stop_waiting()
+            }
+            (Some(_), _) => drop(self.end_probe(job, outcome)),
             (None, Some(MissingConfirm::Overdue)) => {
                 self.forget_confirms();
                 self.mark_possibly_silent(event);
             }
             (None, Some(MissingConfirm::NothingConfirmed)) => self.forget_confirms(),
             // The wait has ended before any one message was overdue, so only the rows can name the oldest message.
-            (None, _) => self.trusts_last_error |= attempt.reason == Some(Reason::NoConfirm),
+            (None, _) => self.trusts_last_error |= outcome.reason() == Some(Reason::NoConfirm),
         }
     }
 
@@ -481,24 +483,23 @@ impl Destinations {
     }
 
     /// Returns the probe whose claim should stop waiting now, with the outcome that the claim writes to the table.
-    pub(super) fn probe_past_wait_deadline(&self) -> Option<(JobId, Attempt)> {
+    pub(super) fn probe_past_wait_deadline(&self) -> Option<(JobId, Outcome)> {
         let probe =
             self.probes().find(|probe| probe.awaited_until.is_some_and(|until| clock::now() >= until))?;
         // The event is not at fault, so it does not back off.
-        let abandoned = Attempt::unknown(&MissingConfirm::Abandoned(last_error::HAD_TO_GO_ON.into()));
-        Some((probe.job, Attempt { is_shared: true, ..abandoned }))
+        Some((probe.job, Outcome::Unknown { why: MissingConfirm::HadToGoOn, is_shared: true }))
     }
 
     /// Ends a probe with its last outcome, and returns the version of its event.
-    pub(super) fn end_probe(&mut self, job: JobId, attempt: &Attempt) -> Option<Version> {
+    pub(super) fn end_probe(&mut self, job: JobId, outcome: &Outcome) -> Option<Version> {
         let group = self.probed_by(job)?.group.clone();
         let failed_in_group = self.members(&group).filter(|member| member.has_failed_probe()).count();
         let was_group_silent = failed_in_group > 1 && self.is_reported_as_group(&group);
 
         let probed = self.probed_by(job)?;
-        let version = probed.end_probe(attempt)?.version;
+        let version = probed.end_probe(outcome)?.version;
         if probed.state() != State::Confirming {
-            self.has_tried_others &= attempt.missing_confirm != Some(MissingConfirm::NothingConfirmed);
+            self.has_tried_others &= outcome.missing_confirm() != Some(&MissingConfirm::NothingConfirmed);
             self.revisit = self.revisit.max(Some(Revisit::ToProbe));
             return Some(version);
         }
@@ -522,7 +523,7 @@ impl Destinations {
     pub(super) fn end_lost_probes(&mut self, is_running: impl Fn(JobId) -> bool) {
         let gone: Vec<JobId> = self.probes().map(|probe| probe.job).filter(|job| !is_running(*job)).collect();
         for job in gone {
-            self.end_probe(job, &Attempt::UNSENT);
+            self.end_probe(job, &Outcome::Unsent);
         }
     }
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::event::last_error::MissingConfirm;
-use crate::event::{Attempt, Outcome, Version};
+use crate::event::{Outcome, Version};
 use crate::publisher::JobId;
 
 use super::destination::Addresses;
@@ -99,14 +99,17 @@ impl Entry {
     }
 
     /// Ends the probe, and moves to the state that its outcome shows.
-    pub(super) fn end_probe(&mut self, attempt: &Attempt) -> Option<Probe> {
+    pub(super) fn end_probe(&mut self, outcome: &Outcome) -> Option<Probe> {
         debug_assert!(self.probe.is_some(), "a probe ends once");
-        self.has_lost_probe = matches!(attempt.missing_confirm, Some(MissingConfirm::ConnectionLost(_)));
+        self.has_lost_probe = matches!(
+            outcome.missing_confirm(),
+            Some(MissingConfirm::ConnectionLost(_) | MissingConfirm::LostDuringAlarm(_))
+        );
 
         let was_cut_short = self.probe.as_ref().is_some_and(|probe| clock::now() < probe.overdue_at);
-        let shown = match (&attempt.outcome, &attempt.missing_confirm) {
+        let shown = match (outcome, outcome.missing_confirm()) {
             (_, Some(MissingConfirm::Overdue)) => Some(State::Silent),
-            (Outcome::Unknown(_), _) if self.state == State::Silent => Some(State::Silent),
+            (Outcome::Unknown { .. }, _) if self.state == State::Silent => Some(State::Silent),
             // The timeout of an older probe has reset the connection, which says nothing about this destination. Its
             // idle time keeps growing, and `has_room_for_probe` favours a destination that has been idle for long.
             (_, Some(MissingConfirm::NothingConfirmed))
@@ -115,9 +118,11 @@ impl Entry {
                 None
             }
             (_, Some(MissingConfirm::NothingConfirmed)) => Some(State::Undecided),
-            (Outcome::Confirmed(_) | Outcome::Refused(_) | Outcome::Busy(_), _) => Some(State::Confirming),
+            (Outcome::Confirmed(_) | Outcome::Refused(..) | Outcome::Nacked { .. }, _) => {
+                Some(State::Confirming)
+            }
             // The probe was not sent, or its connection ended for another reason.
-            (Outcome::Unknown(_) | Outcome::Unsent | Outcome::Invalid(_), _) => None,
+            (Outcome::Unknown { .. } | Outcome::Expired | Outcome::Unsent | Outcome::Invalid(_), _) => None,
         };
         if let Some(state) = shown {
             self.state = state;

@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use super::*;
-use crate::config::Config;
 use crate::confirm::{Ledger, Verdict};
 use crate::outbox::DestinationText;
 use crate::testing::simulated::set_clock;
@@ -22,7 +21,7 @@ struct Scene {
 impl Scene {
     fn new() -> Self {
         set_clock(Some(Instant::now()));
-        let mut config = Settings::from(Config::new("postgres://h/d", "amqp://h").unwrap());
+        let mut config = Settings::builder("postgres://h/d", "amqp://h").build().unwrap();
         config.routing.fallback.exchange = "shop".into();
         Self { destinations: Destinations::new(&config), last_row: 0 }
     }
@@ -31,7 +30,7 @@ impl Scene {
     fn after_a_timeout_of(routing_key: &str) -> Self {
         let mut scene = Self::new();
         let row = scene.row(routing_key);
-        scene.receive(&row, &Attempt::unknown(&MissingConfirm::Overdue));
+        scene.receive(&row, &Outcome::unknown(MissingConfirm::Overdue));
         scene
     }
 
@@ -102,8 +101,8 @@ impl Scene {
         assert_eq!((self.offer_row(&row), self.is_left_out(&row)), (Pause, true), "{routing_key}");
     }
 
-    fn receive(&mut self, row: &Row, attempt: &Attempt) {
-        self.destinations.received(job(row), row, attempt);
+    fn receive(&mut self, row: &Row, outcome: &Outcome) {
+        self.destinations.received(job(row), row, outcome);
     }
 
     fn confirm_probe(&mut self, routing_key: &str) {
@@ -121,15 +120,18 @@ impl Scene {
     fn leave_probe_of(&mut self, row: &Row) -> JobId {
         assert_eq!(self.offer_row(row), Probe, "{:?}", row.routing_key);
         pass_time(PROBE_WAIT);
-        let (job, attempt) = self.destinations.probe_past_wait_deadline().unwrap();
-        assert!(attempt.is_shared, "the event of a probe must not back off");
-        self.receive(row, &attempt);
+        let (job, outcome) = self.destinations.probe_past_wait_deadline().unwrap();
+        assert!(
+            matches!(outcome, Outcome::Unknown { is_shared: true, .. }),
+            "the event of a probe must not back off"
+        );
+        self.receive(row, &outcome);
         self.destinations.drained(true);
         job
     }
 
     fn time_out(&mut self, probe: JobId, missing_confirm: MissingConfirm) {
-        self.destinations.end_probe(probe, &Attempt::unknown(&missing_confirm));
+        self.destinations.end_probe(probe, &Outcome::unknown(missing_confirm));
     }
 
     fn silent_keys(&self) -> Vec<String> {
@@ -141,11 +143,11 @@ fn job(row: &Row) -> JobId {
     JobId { claim: 1, row: row.id }
 }
 
-fn confirmed() -> Attempt {
+fn confirmed() -> Outcome {
     let mut ledger = Ledger::default();
     ledger.sent(());
     let Some(((), Verdict::Confirmed(receipt))) = ledger.ack(1, false).pop() else { panic!("no confirm") };
-    Attempt::confirmed(receipt)
+    Outcome::Confirmed(receipt)
 }
 
 fn pass_time(time: Duration) {
@@ -418,8 +420,8 @@ fn claims_wait_for_the_probes_of_thirty_silent_destinations_for_about_a_second_i
         let row = scene.row(&format!("{}.1", "a".repeat(letters)));
         assert_eq!(scene.offer_row(&row), Probe);
         set_clock(scene.destinations.probe_wait_deadline());
-        let (_, attempt) = scene.destinations.probe_past_wait_deadline().unwrap();
-        scene.receive(&row, &attempt);
+        let (_, outcome) = scene.destinations.probe_past_wait_deadline().unwrap();
+        scene.receive(&row, &outcome);
     }
     assert!(clock::since(began) < 4 * PROBE_WAIT, "{:?}", clock::since(began));
 }
@@ -523,7 +525,7 @@ fn only_the_probe_of_a_silent_destination_waits_longer_than_publish_timeout() {
 fn one_event_without_a_confirm_does_not_pause_a_destination_that_confirms_others() {
     let mut scene = Scene::new();
     let odd = with_last_error(scene.row("orders"), 1, &MissingConfirm::Overdue);
-    scene.receive(&odd, &Attempt::unknown(&MissingConfirm::Overdue));
+    scene.receive(&odd, &Outcome::unknown(MissingConfirm::Overdue));
     let mut ready = [odd.clone(), scene.row("orders")].map(Box::new);
     scene.destinations.sort(&mut ready);
     assert_eq!([scene.offer_row(&ready[0]), scene.offer_row(&ready[1])], [Probe, Wait]);
@@ -539,18 +541,18 @@ fn one_event_without_a_confirm_does_not_pause_a_destination_that_confirms_others
 
 #[test]
 fn a_destination_needs_a_probe_only_after_its_own_timeout_or_a_slow_nack() {
-    for (attempt, expected) in [
-        (Attempt::unknown(&MissingConfirm::Overdue), Probe),
-        (Attempt { missing_confirm: Some(MissingConfirm::Overdue), ..Attempt::busy("nacked") }, Probe),
-        (Attempt::busy("nacked"), Send),
-        (Attempt::unknown(&MissingConfirm::Timeout(PUBLISH_TIMEOUT)), Send),
-        (Attempt::unknown(&MissingConfirm::Abandoned(last_error::HAD_TO_GO_ON.into())), Send),
-        (Attempt::unknown(&MissingConfirm::ConnectionLost("reset".into())), Send),
+    for (outcome, expected) in [
+        (Outcome::unknown(MissingConfirm::Overdue), Probe),
+        (Outcome::Nacked { is_slow: true }, Probe),
+        (Outcome::Nacked { is_slow: false }, Send),
+        (Outcome::unknown(MissingConfirm::Timeout(PUBLISH_TIMEOUT)), Send),
+        (Outcome::unknown(MissingConfirm::HadToGoOn), Send),
+        (Outcome::unknown(MissingConfirm::ConnectionLost("reset".into())), Send),
     ] {
         let mut scene = Scene::new();
         let row = scene.row("orders");
-        scene.receive(&row, &attempt);
-        assert_eq!(scene.offer("orders"), expected, "{attempt:?}");
+        scene.receive(&row, &outcome);
+        assert_eq!(scene.offer("orders"), expected, "{outcome:?}");
     }
 }
 

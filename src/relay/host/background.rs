@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::config::Config;
 use crate::error::{Result, Server};
 use crate::event::Tally;
 
@@ -57,12 +56,6 @@ impl fmt::Debug for RelayHandle {
 }
 
 impl Relay {
-    /// This released form of [`Relay::spawn`] stays for existing programs.
-    #[doc(hidden)]
-    pub fn start(config: Config) -> Result<RelayHandle> {
-        Self::new(config).spawn()
-    }
-
     /// Starts the relay on a background thread, where it works as [`Relay::run`] does. Returns at once, without
     /// connecting to any server. Keep the handle in a variable, because dropping it stops the relay.
     ///

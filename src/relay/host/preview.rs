@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::{Config, Settings, Source, TableName};
+use crate::config::{Settings, Source, TableName};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::event::Event;
@@ -21,7 +21,6 @@ use crate::relay::walk::START;
 const CLAIMS_MAX: usize = 200;
 
 /// The result of a dry run: the first due events, and what the relay would do with each of them.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Preview {
     /// The first due events. The outbox's events come first, in id order, followed by the pending rows of any source
@@ -34,7 +33,6 @@ pub struct Preview {
 }
 
 /// One due event in a preview, and what the relay would do with it.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Previewed {
     /// The `id` of the event's row in the outbox table. This is 0 for a row that is still in a source table.
@@ -77,12 +75,6 @@ impl Preview {
         }
         types
     }
-}
-
-/// This released form of [`preview_with`] stays for existing programs.
-#[doc(hidden)]
-pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
-    preview_with(&config.clone().into(), limit).map(|(seen, _)| seen)
 }
 
 /// Returns the first `limit` due events, and what the relay would do with each. The rows are locked briefly and left

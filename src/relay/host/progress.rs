@@ -12,7 +12,6 @@ use crate::event::Tally;
 use crate::relay::{Relay, Stop, Tick, Trouble, subject};
 
 /// The status of a background relay, for use in a health check.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Default)]
 pub struct Status {
     /// The outcomes of all ticks that the relay has completed since it started. The running tick is not included, so

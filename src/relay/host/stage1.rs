@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Sender, TrySendError, bounded};
 
 use crate::clock;
-use crate::config::Config;
 use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::Store;
@@ -98,12 +97,6 @@ struct Shared {
 }
 
 impl Stage1 {
-    /// This released form of [`Stage1::start_with`] stays for existing programs.
-    #[doc(hidden)]
-    pub fn start(config: Config) -> Result<Self> {
-        Self::start_with(config.into())
-    }
-
     /// Starts the thread of stage 1, and returns at once. The thread connects at the first call of `publish_now`, so
     /// that call takes some milliseconds longer.
     ///

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use ulid::Ulid;
 
-use crate::config::Config;
 use crate::config::Settings;
 use crate::error::{Kind, Result};
 use crate::outbox::Listener;
@@ -57,12 +56,6 @@ pub struct WakeUp {
 }
 
 impl WakeUp {
-    /// This released form of [`WakeUp::start_with`] stays for existing programs.
-    #[doc(hidden)]
-    pub fn start(config: &Config, stop: &Stop) -> Result<Self> {
-        Self::start_with(&config.clone().into(), stop)
-    }
-
     /// Starts listening, even if the setting `listen` is off. After a database error, the listener logs the error and
     /// reconnects.
     ///

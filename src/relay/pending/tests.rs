@@ -41,7 +41,7 @@ fn error() -> Error {
 /// had been lost.
 fn with_pending_confirms(count: i64) -> PendingWrites {
     set_clock(Some(Instant::now()));
-    let mut config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
+    let mut config = Settings::builder("postgres://h/d", "amqp://h").build().unwrap();
     (config.backoff_base, config.backoff_max, config.batch_rows) = (2 * SECOND, 5 * SECOND, 250);
     let mut pending = PendingWrites::new(&config);
     for row in 0..count {

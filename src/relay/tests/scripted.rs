@@ -13,7 +13,7 @@ use crate::config::Settings;
 use crate::confirm::{Ledger, Verdict};
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::last_error::MissingConfirm;
-use crate::event::{Attempt, Event, Payload, Row, Tally};
+use crate::event::{Event, Outcome, Payload, Row, Tally};
 use crate::outbox::{
     Batch, Chain, ClaimRequest, ClaimResult, ClaimScope, Late, LateConfirm, Lease, Peers, Settled, Store,
 };
@@ -100,9 +100,9 @@ impl Servers {
 
         let take = |jobs: &mut Vec<JobId>| Some(jobs.remove(jobs.iter().position(|job| job.row == row)?));
         if let Some(job) = take(&mut self.awaited) {
-            self.results.push_back(JobResult::Attempt(job, Attempt::confirmed(receipt)));
+            self.results.push_back(JobResult::Outcome(job, Outcome::Confirmed(receipt)));
         } else if let Some(job) = take(&mut self.probes) {
-            self.results.push_back(JobResult::ProbeEnded(job, Attempt::confirmed(receipt)));
+            self.results.push_back(JobResult::ProbeEnded(job, Outcome::Confirmed(receipt)));
         } else if let Some(job) = take(&mut self.abandoned) {
             self.results.push_back(JobResult::Late(job, receipt));
         }
@@ -424,15 +424,15 @@ impl Connection for ScriptedConnection {
 
     fn cancel_unsent(&mut self) {
         let servers = &mut *self.scripted.servers();
-        servers.results.extend(servers.unsent.drain(..).map(|job| JobResult::Attempt(job, Attempt::UNSENT)));
+        servers.results.extend(servers.unsent.drain(..).map(|job| JobResult::Outcome(job, Outcome::Unsent)));
     }
 
-    fn abandon(&mut self, reason: &str) {
+    fn abandon(&mut self, why: &MissingConfirm) {
         self.cancel_unsent();
         let servers = &mut *self.scripted.servers();
         for job in servers.awaited.drain(..) {
-            let unknown = Attempt::unknown(&MissingConfirm::Abandoned(reason.into()));
-            servers.results.push_back(JobResult::Attempt(job, unknown));
+            let unknown = Outcome::unknown(why.clone());
+            servers.results.push_back(JobResult::Outcome(job, unknown));
             servers.abandoned.push(job);
         }
     }
@@ -441,12 +441,12 @@ impl Connection for ScriptedConnection {
         !self.scripted.servers().abandoned.is_empty()
     }
 
-    fn stop_waiting_for_probe(&mut self, job: JobId, attempt: Attempt) {
+    fn stop_waiting_for_probe(&mut self, job: JobId, outcome: Outcome) {
         let mut servers = self.scripted.servers();
         if let Some(index) = servers.awaited.iter().position(|awaited| *awaited == job) {
             servers.awaited.remove(index);
             servers.probes.push(job);
-            servers.results.push_back(JobResult::Attempt(job, attempt));
+            servers.results.push_back(JobResult::Outcome(job, outcome));
         }
     }
 

@@ -7,7 +7,8 @@ use proptest::option;
 use proptest::prelude::*;
 
 use super::*;
-use crate::config::{ROUTE_KEYS, SETTINGS, parse_duration};
+use crate::config::settings::ROUTE_KEYS;
+use crate::config::{SETTINGS, Source, parse_duration};
 
 /// Returns the size in bytes of a table as the AMQP client encodes it.
 fn written(table: &FieldTable) -> usize {
@@ -23,8 +24,12 @@ fn text(words: &'static [&'static str]) -> impl Strategy<Value = String> {
 
 /// Generates a line of a configuration file. Most lines are a known setting with a value that may or may not be valid.
 fn line() -> impl Strategy<Value = String> {
-    let names: Vec<&str> =
-        SETTINGS.iter().map(|it| it.name).chain(ROUTE_KEYS.iter().map(|it| it.name)).collect();
+    let names: Vec<&str> = SETTINGS
+        .iter()
+        .map(|it| it.name)
+        .chain(ROUTE_KEYS.iter().map(|it| it.name))
+        .chain(Source::keys())
+        .collect();
     let values =
         ["30s", "0", "1", "none", "off", "500ms", "64KiB", "fail", "order.*", "{event_type}", "é", "-1"];
     let value = prop_oneof![
@@ -35,6 +40,7 @@ fn line() -> impl Strategy<Value = String> {
     prop_oneof![
         8 => (proptest::sample::select(names), value).prop_map(|(name, value)| format!("{name} = {value}")),
         1 => Just("[[route]]".to_owned()),
+        1 => Just("[[source]]".to_owned()),
         1 => ".{0,20}",
     ]
 }
@@ -75,14 +81,14 @@ proptest! {
 
     #[test]
     fn a_malformed_connection_string_shows_no_piece_of_its_password(text in malformed()) {
-        static CONFIG: LazyLock<Config> = LazyLock::new(|| Config::new("postgres://h", "amqp://h").unwrap());
+        static CONFIG: LazyLock<Settings> = LazyLock::new(|| Settings::builder("postgres://h", "amqp://h").build().unwrap());
         let mut database = CONFIG.database.clone();
         database.url = crate::config::Secret::new(&text);
         let shown = format!(
             "{:?}",
             (
-                (crate::outbox::check_url(&text, &[]), crate::outbox::describe(&database)),
-                (publisher::check_url(&text), publisher::describe_url(&text), publisher::login(&text)),
+                (DatabaseAddress::parse(&text, &[]).map(drop), database.describe()),
+                (BrokerAddress::parse(&text).map(drop), publisher::describe_url(&text), publisher::login(&text)),
             )
         );
         prop_assert!(!shown.contains("sesame"), "{}", shown);

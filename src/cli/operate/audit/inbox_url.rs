@@ -7,8 +7,8 @@ use crate::cli::environment::{Environment, variable};
 use crate::cli::flags::valued;
 use crate::cli::operate::filter;
 use crate::cli::secrets::unreadable;
+use crate::config::url::database::DatabaseAddress;
 use crate::config::{Database, Given, Origin, Problem, Problems, Secret, exposed_flags};
-use crate::outbox::check_url;
 
 const VARIABLE: &str = "INBOX_URL";
 const FILE_VARIABLE: &str = "INBOX_URL_FILE";
@@ -49,12 +49,12 @@ pub(super) fn read(
     if url.expose().lines().count() != 1 {
         return Err(problem(source, "expected one line with the database's URL"));
     }
-    check_url(url.expose(), &outbox.fallbacks).map_err(|why| problem(source, &why))?;
+    DatabaseAddress::parse(url.expose(), &outbox.fallbacks).map_err(|why| problem(source, &why))?;
     Ok(Some(Database { url: url.named(source), ..outbox.clone() }))
 }
 
 fn warn_of_password(url: &str) {
-    let like_the_outbox = Given { name: "--database-url".into(), value: url.into(), origin: Origin::Flag };
+    let like_the_outbox = Given::new("--database-url", url, Origin::Flag);
     if !exposed_flags(&[like_the_outbox]).is_empty() {
         log::warn!(
             "--inbox-url holds a password, which everyone on this machine can see with ps: pass the URL in \

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::*;
-use crate::config::{Declare, ROUTE_KEYS, Unroutable};
+use crate::config::settings::ROUTE_KEYS;
+use crate::config::{Declare, Unroutable};
 
 fn builder() -> Builder {
     Settings::builder("postgres://u:secret@h/d", "amqp://u:secret@h")

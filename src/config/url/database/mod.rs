@@ -275,9 +275,11 @@ impl DatabaseServer {
     }
 }
 
-/// Returns the servers of a configuration as `host:port/database`, or an empty text if the URL is invalid.
-pub(crate) fn describe(database: &Database) -> String {
-    DatabaseAddress::of(database).map(|address| address.to_string()).unwrap_or_default()
+impl Database {
+    /// Returns the servers as `host:port/database`, or an empty text if the URL is invalid.
+    pub(crate) fn describe(&self) -> String {
+        DatabaseAddress::of(self).map(|address| address.to_string()).unwrap_or_default()
+    }
 }
 
 /// Removes `host`, `hostaddr` and `port` from the parameters, and combines them into the list of servers.

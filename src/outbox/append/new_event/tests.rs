@@ -84,17 +84,17 @@ fn an_unsendable_event_is_rejected_with_an_error_that_names_the_field() {
     assert_eq!(longest.check(), Ok(()));
 }
 
-/// Headers that pass `NewEvent::check` must also pass `encode`, even with the longest event id and event type.
+/// Headers that pass `NewEvent::check` must also pass `Message::of`, even with the longest event id and event type.
 #[test]
 fn the_largest_accepted_headers_fit_into_an_amqp_frame() {
-    use crate::config::Config;
+    use crate::config::Settings;
     use crate::event::{Event, Headers, Payload};
-    use crate::message::encode;
+    use crate::message::Message;
 
     let largest = |length: usize| NewEvent::new("t").header("x", "y".repeat(length));
     let length = (129_800..129_900).rev().find(|length| largest(*length).check().is_ok()).unwrap();
     assert!(length < 129_899 && largest(131_072).check().is_err());
-    let routing = Config::new("postgres://h/d", "amqp://h").unwrap().routing;
+    let routing = Settings::builder("postgres://h/d", "amqp://h").build().unwrap().routing;
     let event = Event {
         headers: Headers::Json(json!({"x": "y".repeat(length)}).to_string()),
         created_at: Some(1),
@@ -102,5 +102,5 @@ fn the_largest_accepted_headers_fit_into_an_amqp_frame() {
         last_error: Some("unconfirmed".into()),
         ..Event::new(1, "i".repeat(255), "t".repeat(255))
     };
-    assert!(encode(&event, Payload::Stored(Vec::new()), &routing).is_ok());
+    assert!(Message::of(&event.into(), Payload::Stored(Vec::new()), &routing).is_ok());
 }

@@ -3,8 +3,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::event::Attempt;
 use crate::event::Outcome;
+use crate::event::last_error::MissingConfirm;
 use crate::message::Message;
 use crate::publisher::tests::broker::{FULL, GONE, MALFORMED, ModelledBroker, Nature, UNBOUND};
 use crate::publisher::tests::connection::ModelledConnection;
@@ -100,7 +100,7 @@ impl Scenario {
     }
 
     pub(super) fn abandon(&mut self) {
-        self.connection.abandon(&mut self.broker, "given up");
+        self.connection.abandon(&mut self.broker, &MissingConfirm::HadToGoOn);
     }
 
     pub(super) fn lose(&mut self) {
@@ -111,16 +111,15 @@ impl Scenario {
         let taken: HashSet<&str> = self.broker.received.iter().map(String::as_str).collect();
         while let Some(result) = self.connection.news() {
             match result {
-                JobResult::Attempt(key, Attempt { outcome, .. }) => {
+                JobResult::Outcome(key, outcome) => {
                     check(key, self.natures[&key], &outcome, taken.contains(id(key).as_str()));
                     let before = self.outcomes.insert(key, outcome);
                     assert!(before.is_none(), "{key:?} has two outcomes, the first {before:?}");
                 }
-                JobResult::Late(key, _)
-                | JobResult::ProbeEnded(key, Attempt { outcome: Outcome::Confirmed(_), .. }) => {
+                JobResult::Late(key, _) | JobResult::ProbeEnded(key, Outcome::Confirmed(_)) => {
                     self.late += 1;
                     assert!(taken.contains(id(key).as_str()), "{key:?} is confirmed late and was not taken");
-                    let was_unknown = matches!(self.outcomes[&key], Outcome::Unknown(_));
+                    let was_unknown = matches!(self.outcomes[&key], Outcome::Unknown { .. });
                     assert!(was_unknown, "{key:?} is late and had an outcome");
                 }
                 JobResult::ProbeEnded(key, _) => {
@@ -140,13 +139,13 @@ fn id(key: JobId) -> String {
 fn check(key: JobId, nature: Nature, outcome: &Outcome, is_taken: bool) {
     let is_true = match outcome {
         Outcome::Confirmed(_) => is_taken,
-        Outcome::Refused(_) => {
+        Outcome::Refused(..) => {
             matches!(nature, Nature::Unroutable | Nature::NoExchange | Nature::Malformed)
         }
-        Outcome::Busy(_) => nature == Nature::Full,
-        Outcome::Unknown(_) => true,
+        Outcome::Nacked { .. } => nature == Nature::Full,
+        Outcome::Unknown { .. } => true,
         Outcome::Unsent => !is_taken,
-        Outcome::Invalid(_) => false,
+        Outcome::Invalid(_) | Outcome::Expired => false,
     };
     assert!(is_true, "{key:?}, {nature:?}, is {outcome:?}");
 }

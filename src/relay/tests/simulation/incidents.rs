@@ -4,7 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::config::{Config, Settings};
+use crate::config::Settings;
 use crate::outbox::SPAN_MAX;
 use crate::outbox::tests::rows::{ModelRow, ModelStatus, event_id, micros};
 
@@ -30,7 +30,7 @@ pub(super) fn seeds() -> Range<u64> {
 
 /// Returns a world with one relay and an empty table, in which no fault strikes and no writer acts by itself.
 pub(super) fn quiet_world(seed: u64, routing: Routing) -> World {
-    let mut config = Settings::from(Config::new("postgres://u@h/d", "amqp://u@h").unwrap());
+    let mut config = Settings::builder("postgres://u@h/d", "amqp://u@h").build().unwrap();
     (config.interval, config.min_age, config.batch_rows) = (Duration::from_secs(1), Duration::ZERO, 500);
     let mut world = World::new(seed);
     (world.faults.kind, world.faults.next_at) = (FaultMix::Servers, u64::MAX);

@@ -11,7 +11,8 @@ use crossbeam_channel::Receiver;
 use crate::clock::{self, Timed};
 use crate::config::Settings;
 use crate::error::Result;
-use crate::event::Attempt;
+use crate::event::Outcome;
+use crate::event::last_error::MissingConfirm;
 use crate::outbox::tests::rows::ModelDatabase;
 use crate::outbox::tests::sessions::{ModelClaim, ModelClaiming, ModelOutbox, ModelSettling, Wire};
 use crate::outbox::{ClaimRequest, ClaimResult, Late, LateConfirm, Lease, Peers, Settled, Store};
@@ -189,16 +190,16 @@ impl Connection for Session<'_> {
         Self::cancel_unsent(self);
     }
 
-    fn abandon(&mut self, reason: &str) {
-        Self::abandon(self, reason);
+    fn abandon(&mut self, why: &MissingConfirm) {
+        Self::abandon(self, why);
     }
 
     fn awaits_late(&self) -> bool {
         Self::awaits_late(self)
     }
 
-    fn stop_waiting_for_probe(&mut self, job: JobId, attempt: Attempt) {
-        Self::stop_waiting_for_probe(self, job, attempt);
+    fn stop_waiting_for_probe(&mut self, job: JobId, outcome: Outcome) {
+        Self::stop_waiting_for_probe(self, job, outcome);
     }
 
     fn is_probing(&self, job: JobId) -> bool {

@@ -193,8 +193,7 @@ impl World {
     }
 
     fn config(&mut self) -> Settings {
-        let mut config =
-            Settings::from(crate::config::Config::new("postgres://u@h/d", "amqp://u@h").unwrap());
+        let mut config = Settings::builder("postgres://u@h/d", "amqp://u@h").build().unwrap();
         let chance = &mut self.chance;
         let mut count = |least, most| usize::try_from(chance.between(least, most)).unwrap();
         // Small limits divide a few events among many claims and windows. A backlog needs larger ones, or a relay that
