@@ -21,7 +21,7 @@ use super::systemd::Manager;
 use crate::config::Settings;
 use crate::event::Tally;
 use crate::monitoring::{self, LastRun};
-use crate::outbox::{BacklogSample, Outbox};
+use crate::outbox::{Backlog, Outbox};
 use crate::relay::Trouble;
 use crate::shell;
 use crate::text::at_least;
@@ -210,7 +210,7 @@ impl RunSummary {
     fn text(&self, options: &Once, min_age: Duration) -> String {
         let left = if self.drained { "no more events are due" } else { "more events are due" };
         match &self.backlog {
-            Some(Ok(sample)) => nothing_due(sample, min_age, &self.backoff_note),
+            Some(Ok(backlog)) => nothing_due(backlog, min_age, &self.backoff_note),
             _ if self.is_uncounted => format!(
                 "0 due; many scheduled, backing off or held back: to count these events, run {}",
                 shell::command("status", None)
@@ -224,8 +224,8 @@ impl RunSummary {
     }
 
     fn json(&self, options: &Once, error: Option<&str>, exit: Exit) -> Value {
-        let sample = self.backlog.as_ref().and_then(|backlog| backlog.as_ref().ok());
-        let not_due = sample.map(|BacklogSample { backlog, .. }| {
+        let backlog = self.backlog.as_ref().and_then(|backlog| backlog.as_ref().ok());
+        let not_due = backlog.map(|backlog| {
             json!({
                 "young": backlog.young,
                 "backing_off": backlog.backing_off,
@@ -241,7 +241,7 @@ impl RunSummary {
             "limit": self.at_bound.then_some(limit),
             "leaves_work": self.leaves_work(),
             "not_due": not_due,
-            "not_due_more": sample.map(|sample| sample.more),
+            "not_due_more": backlog.map(|backlog| backlog.more),
             "error": error,
             "exit_code": exit.code(),
         });
@@ -251,9 +251,8 @@ impl RunSummary {
 
 /// Returns the summary for a run that found no due event: how many events wait for each reason, with a hint where a
 /// command helps. `backoff_note` is appended to the part about events that back off.
-pub(super) fn nothing_due(sample: &BacklogSample, min_age: Duration, backoff_note: &str) -> String {
-    let backlog = &sample.backlog;
-    let at_least = at_least(sample.more);
+pub(super) fn nothing_due(backlog: &Backlog, min_age: Duration, backoff_note: &str) -> String {
+    let at_least = at_least(backlog.more);
     let young = match min_age {
         Duration::ZERO => "dated up to a minute ahead of the database's clock".into(),
         _ => format!(
@@ -291,12 +290,12 @@ mod tests {
     fn the_summary_says_why_waiting_events_are_not_due() {
         let backlog = Backlog { young: 1, ..Backlog::default() };
         assert_eq!(
-            nothing_due(&BacklogSample { backlog, more: false }, Duration::from_secs(30), ""),
+            nothing_due(&backlog, Duration::from_secs(30), ""),
             "0 due; 1 younger than min_age 30s: to send without waiting, use --min-age 0s"
         );
         let backlog = Backlog { due: 4, backing_off: 2, scheduled: 3, ..Backlog::default() };
         assert_eq!(
-            nothing_due(&BacklogSample { backlog, more: true }, Duration::from_secs(30), ""),
+            nothing_due(&Backlog { more: true, ..backlog }, Duration::from_secs(30), ""),
             "0 due; at least 2 failed and backing off; at least 3 scheduled for later; at least 4 locked by another \
              session, or due only since this run"
         );

@@ -14,7 +14,7 @@ use crate::error::{Result, item};
 use crate::message::Message;
 use crate::message::properties::{Properties, is_json};
 use crate::outbox::Outbox;
-use crate::relay::{DryRun, Plan, Preview, Previewed, Sample, ShownMessage, preview_each, sample};
+use crate::relay::{Plan, Preview, Previewed, Sample, ShownMessage, preview_each, sample};
 use crate::text;
 
 /// A dry run shows at most this many events.
@@ -42,20 +42,18 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, format: Format) ->
     });
 
     let mut samples = Vec::new();
-    if let Ok(dry_run) = &mut dry_run {
-        if let Ok(findings) = Outbox::with(config).findings() {
-            for finding in &findings {
-                finding.log();
-            }
+    if let Ok((preview, findings)) = &mut dry_run {
+        for finding in Outbox::with(config).findings().unwrap_or_default() {
+            finding.log();
         }
         if with_messages {
-            samples = read_samples(config, dry_run);
+            samples = read_samples(config, preview, findings);
         }
         for sample in &samples {
             not_json.count(sample.message.as_ref());
         }
-        dry_run.findings.extend(not_json.finding());
-        dry_run.findings.extend(
+        findings.extend(not_json.finding());
+        findings.extend(
             misspelt.or_else(|| {
                 samples.iter().find_map(|sample| sample.message.as_ref()?.head.misspelt_header())
             }),
@@ -65,7 +63,7 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, format: Format) ->
     if format == Format::Json {
         events_json.end(&dry_run, &samples);
     }
-    let DryRun { preview, findings, .. } = match dry_run {
+    let (preview, findings) = match dry_run {
         Ok(dry_run) => dry_run,
         Err(error) => return print::failure(&error),
     };
@@ -84,12 +82,12 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, format: Format) ->
 /// Returns a sample message from each source that has no pending row. The user has to compare a message with one from
 /// the poller that outboxd replaces, because the table does not show whether that poller wraps the payload or adds
 /// headers.
-fn read_samples(config: &Settings, dry_run: &mut DryRun) -> Vec<Sample> {
+fn read_samples(config: &Settings, preview: &Preview, findings: &mut Vec<Finding>) -> Vec<Sample> {
     let mut samples = Vec::new();
-    for source in &dry_run.idle_sources {
-        match sample(config, source, &mut dry_run.findings) {
+    for source in &preview.idle_sources {
+        match sample(config, source, findings) {
             Ok(found) => samples.extend(found),
-            Err(error) => dry_run.findings.push(Finding::of(item::SOURCE, &error)),
+            Err(error) => findings.push(Finding::of(item::SOURCE, &error)),
         }
     }
     samples
@@ -296,12 +294,12 @@ impl EventsJson {
         self.has_events = true;
     }
 
-    fn end(self, dry_run: &Result<DryRun>, samples: &[Sample]) {
+    fn end(self, dry_run: &Result<(Preview, Vec<Finding>)>, samples: &[Sample]) {
         let samples: Value =
             samples.iter().map(|sample| event_json(&sample.event, sample.message.as_ref())).collect();
         let samples = for_terminals(&samples);
         let (more, due, error) = match dry_run {
-            Ok(DryRun { preview: seen, findings, .. }) => {
+            Ok((seen, findings)) => {
                 let due = if seen.more { seen.due } else { Some(seen.events.len() as u64) };
                 (Some(seen.more), due, findings.iter().find_map(Finding::to_error))
             }

@@ -89,11 +89,11 @@ fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
         let say = move || {
             let min_age = config.min_age;
             let mut outbox = Outbox::with(&config);
-            let Ok(sample) = sample_backlog(&mut outbox) else { return };
-            let backoff = events::backoff_note(&mut outbox, &sample.backlog).to_string();
+            let Ok(backlog) = sample_backlog(&mut outbox) else { return };
+            let backoff = events::backoff_note(&mut outbox, &backlog).to_string();
             log::info!(
                 min_age:% = humantime::format_duration(min_age),
-                now = once::nothing_due(&sample, min_age, &backoff).as_str();
+                now = once::nothing_due(&backlog, min_age, &backoff).as_str();
                 "waiting: an event is sent only once it is older than min_age, at the next poll"
             );
         };

@@ -5,7 +5,7 @@ use crate::config::Database;
 use crate::config::url::database::tls::Protection;
 use crate::error::{Error, Kind, Server, item};
 use crate::outbox::connect::failure::GRANT_PRIVILEGE;
-use crate::outbox::{Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
+use crate::outbox::{Inspector, OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts};
 use crate::text;
 
 use super::durability;
@@ -66,7 +66,7 @@ pub(super) fn check(
         Ok(old) if old.is_empty() => {
             findings.push(Finding::ok("snapshots", "no old snapshot holds up vacuum"))
         }
-        Ok(old) => findings.extend(old.iter().map(SnapshotHolder::finding)),
+        Ok(old) => findings.extend(old.iter().map(OldSnapshot::finding)),
         Err(error) => findings.push(unchecked("snapshots", &error)),
     }
     match inspector.durability() {

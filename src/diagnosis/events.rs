@@ -11,8 +11,7 @@ use crate::error::Result;
 use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::outbox::{
-    AlertFacts, Backlog, BacklogSample, BlockedKeys, Outbox, Refusals, backoff_end, has_finished_before,
-    sample_backlog,
+    AlertFacts, Backlog, BlockedKeys, Outbox, Refusals, backoff_end, has_finished_before, sample_backlog,
 };
 use crate::publisher;
 use crate::shell;
@@ -41,7 +40,7 @@ pub(super) fn check(settings: &Settings, could_send: bool) -> Vec<Finding> {
 fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Result<Vec<Finding>> {
     let table = &settings.database.table;
     compare_with_relays(outbox)?;
-    let sample = sample_backlog(outbox)?;
+    let backlog = sample_backlog(outbox)?;
     let keys = outbox.blocked_keys()?;
     // `check` runs seldom, so it can afford an exact count and a longer search.
     let facts = AlertFacts {
@@ -49,28 +48,28 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
         more_dead: false,
         future: outbox.dated_in_future(STRAYS_ROWS)?,
         without_status: outbox.without_status(STRAYS_ROWS)?,
-        ..AlertFacts::read_with_history(outbox)?.corrected_by(&sample)
+        ..AlertFacts::read_with_history(outbox)?.corrected_by(&backlog)
     };
     let alerts = alerts::of_events(&facts, alerts::usually_late_after(settings), settings);
     let (overdue, mut findings): (Vec<_>, Vec<_>) =
         alerts.into_iter().partition(|alert| alert.item == alerts::DUE);
 
     if !findings.iter().any(|finding| finding.item == alerts::REFUSED) {
-        findings.extend(refused(&sample, table));
+        findings.extend(refused(&backlog, table));
     }
     if let Some(finding) = findings.iter_mut().find(|finding| finding.item == alerts::REFUSED) {
-        if let Ok(Some(end)) = backoff_end(outbox, &sample.backlog) {
+        if let Ok(Some(end)) = backoff_end(outbox, &backlog) {
             finding.text += &format!("; the next is due {}", end.first);
         }
     }
     findings.extend(blocked(&keys, table));
     if findings.is_empty() {
         let scope =
-            if sample.more || keys.more { ", but only a part of the backlog was checked" } else { "" };
+            if backlog.more || keys.more { ", but only a part of the backlog was checked" } else { "" };
         findings.push(Finding::ok(ITEM, format!("no event is dead, backing off or blocked{scope}")));
     }
     if could_send {
-        findings.extend(overdue.into_iter().next().or_else(|| unattended(&sample.backlog, settings)));
+        findings.extend(overdue.into_iter().next().or_else(|| unattended(&backlog, settings)));
     }
     Ok(findings)
 }
@@ -128,8 +127,8 @@ pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
 }
 
 /// Returns a warning if events were refused, for however short a time.
-pub(crate) fn refused(sample: &BacklogSample, table: &TableName) -> Option<Finding> {
-    sample.backlog.oldest_refused.map(|age| refused_since(age, sample.more, table))
+pub(crate) fn refused(backlog: &Backlog, table: &TableName) -> Option<Finding> {
+    backlog.oldest_refused.map(|age| refused_since(age, backlog.more, table))
 }
 
 /// Returns a warning if events wait after a nack. A nack does not say which queue has sent it.

@@ -337,8 +337,8 @@ mod tests {
             missing_to_purge: Some("grant delete on \"app\".\"t\" to \"r\"".into()),
             bytes: 0,
         };
-        assert_eq!(rights(&grants, &[], "r", false).first().map(|it| it.state), Some(State::Ok));
-        let found = rights(&grants, &[], "r", true);
+        assert_eq!(rights(&grants, "r", false).first().map(|it| it.state), Some(State::Ok));
+        let found = rights(&grants, "r", true);
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].text, "role r lacks delete on the table");
         let steps = found[0].steps.steps();

@@ -12,6 +12,8 @@ pub(crate) mod remedy;
 
 use std::fmt;
 
+use postgres::error::DbError;
+
 use crate::text::escaped;
 use remedy::Remedy;
 
@@ -76,6 +78,8 @@ pub struct Error {
     lacks_free_connection: bool,
     /// This is true if nothing has failed, but a request to stop has ended the wait for the server.
     is_stop: bool,
+    /// The server's report of a [`Kind::Conflict`]. No other report is kept, because its detail may quote a row.
+    conflict: Option<Box<DbError>>,
 }
 
 /// The result of an operation that can fail with an [`Error`].
@@ -106,6 +110,7 @@ impl Error {
             sqlstate: None,
             lacks_free_connection: false,
             is_stop: false,
+            conflict: None,
         }
     }
 
@@ -120,6 +125,10 @@ impl Error {
 
     pub(crate) fn with_sqlstate(self, code: &str) -> Self {
         Self { sqlstate: Some(code.into()), ..self }
+    }
+
+    pub(crate) fn into_conflict(self, report: &DbError) -> Self {
+        Self { kind: Kind::Conflict, conflict: Some(Box::new(report.clone())), ..self }
     }
 
     pub(crate) fn at_connection_limit(self, lacks_free_connection: bool) -> Self {
@@ -235,7 +244,13 @@ impl fmt::Debug for Error {
     }
 }
 
-impl std::error::Error for Error {}
+/// The source of a [`Kind::Conflict`] is the server's [`DbError`], whose detail names the sessions of a deadlock. Other
+/// errors have no source, because the server's report may quote a payload.
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(self.conflict.as_deref()?)
+    }
+}
 
 #[cfg(test)]
 mod tests {

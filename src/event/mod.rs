@@ -21,6 +21,7 @@ pub(crate) use row::{Identity, Row, Version};
 /// If a text column is too long for AMQP, the claim truncates it to just over AMQP's limit, so that one oversized row
 /// cannot fill the memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Event {
     /// The row's id. Events with the same ordering key are published in the order of this id.
     pub id: i64,
@@ -123,6 +124,7 @@ impl fmt::Debug for Payload {
 
 /// The number of events with each result, in one tick or one run of a relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct Tally {
     /// The number of claimed events, whatever their result.
     pub claimed: u64,

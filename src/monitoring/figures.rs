@@ -6,9 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use crate::diagnosis::{alerts, sources};
 use crate::error::Result;
 use crate::error::finding::Finding;
-use crate::outbox::{
-    AlertFacts, Backlog, BacklogSample, BlockedKeys, OldSnapshot, Outbox, Unfinished, sample_backlog,
-};
+use crate::outbox::{AlertFacts, Backlog, BlockedKeys, OldSnapshot, Outbox, Unfinished, sample_backlog};
 use crate::source::{Counting, Survey};
 
 /// Figures that are older than this are left out of the metrics, the plots and the findings.
@@ -23,7 +21,7 @@ pub(crate) struct Figures {
     pub(super) at: SystemTime,
     pub(super) looked: Instant,
     pub(super) unfinished: Unfinished,
-    pub(super) sample: Option<BacklogSample>,
+    pub(super) backlog: Option<Backlog>,
     pub(super) blocked: Option<BlockedKeys>,
     /// The rows among the heads of `blocked` whose secret payload has been erased.
     pub(super) erased_heads: BTreeSet<i64>,
@@ -39,26 +37,22 @@ impl Figures {
         self.looked.elapsed() > STALE
     }
 
-    pub(super) fn backlog(&self) -> Option<&Backlog> {
-        self.sample.as_ref().map(|sample| &sample.backlog)
-    }
-
-    /// Reads the figures from the table. If the caller passes a `sample`, the backlog is not read again. If a part
+    /// Reads the figures from the table. If the caller passes a `backlog`, the backlog is not read again. If a part
     /// could not be read, its error text is returned with the figures.
     ///
     /// # Errors
     /// Fails if the counts of WAITING, FAILED and DEAD events cannot be read.
     pub(crate) fn gather(
         outbox: &mut Outbox,
-        sample: Option<Result<BacklogSample>>,
+        backlog: Option<Result<Backlog>>,
     ) -> Result<(Self, Option<String>)> {
         let unfinished = outbox.unfinished()?;
-        let (sample, blocked) = if unfinished == NO_EVENTS {
+        let (backlog, blocked) = if unfinished == NO_EVENTS {
             let no_keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
-            (sample.unwrap_or(Ok(BacklogSample::default())), Ok(no_keys))
+            (backlog.unwrap_or(Ok(Backlog::default())), Ok(no_keys))
         } else {
-            let sample = sample.unwrap_or_else(|| sample_backlog(outbox));
-            (sample, outbox.blocked_keys())
+            let backlog = backlog.unwrap_or_else(|| sample_backlog(outbox));
+            (backlog, outbox.blocked_keys())
         };
         let dead_heads = blocked.iter().flat_map(|keys| &keys.heads).filter(|head| head.status == "DEAD");
         // If this query fails, the page suggests a retry, which then says that the event is erased.
@@ -68,13 +62,13 @@ impl Figures {
         // A role may be denied the system views. That leaves out two gauges, and is no problem of the table.
         let snapshots = outbox.old_snapshots(Duration::ZERO, 0).ok();
 
-        let last_error = sources.as_ref().err().or(blocked.as_ref().err()).or(sample.as_ref().err());
+        let last_error = sources.as_ref().err().or(blocked.as_ref().err()).or(backlog.as_ref().err());
         let problem = last_error.map(ToString::to_string);
         let figures = Self {
             at: SystemTime::now(),
             looked: Instant::now(),
             unfinished,
-            sample: sample.ok(),
+            backlog: backlog.ok(),
             blocked: blocked.ok(),
             erased_heads,
             sources: sources.unwrap_or_default(),
@@ -95,8 +89,8 @@ impl Figures {
         let problem = facts.as_ref().err().map(ToString::to_string);
         let mut facts =
             AlertFacts { dead: self.unfinished.dead, more_dead: false, ..facts.unwrap_or_default() };
-        if let Some(sample) = &self.sample {
-            facts = facts.corrected_by(sample);
+        if let Some(backlog) = &self.backlog {
+            facts = facts.corrected_by(backlog);
         }
 
         let late_after = alerts::usually_late_after(&settings);

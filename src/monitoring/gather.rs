@@ -99,7 +99,7 @@ impl TableReader {
                 let cause = dead_cause(&mut self.outbox, dead);
                 // The groups of failed events only explain the counts, so the page omits them if they cannot be read.
                 let groups = if failed + dead > 0 { refusals(&mut self.outbox).ok() } else { None };
-                let backoff_end = figures.backlog().and_then(|backlog| self.backoff_end(backlog));
+                let backoff_end = figures.backlog.as_ref().and_then(|backlog| self.backoff_end(backlog));
 
                 let mut numbers = self.shared.lock();
                 numbers.dead_cause = cause;

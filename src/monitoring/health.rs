@@ -93,7 +93,7 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
     }
 
     if let Some(figures) = figures {
-        let sample = figures.sample.clone().unwrap_or_default();
+        let backlog = figures.backlog.clone().unwrap_or_default();
         for alert in alerts.iter().cloned() {
             all.push(match alert.item {
                 // The usual advice asks whether a relay is running.
@@ -103,7 +103,7 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
             });
         }
         if alerts.iter().all(|alert| alert.item != alerts::REFUSED) {
-            all.extend(events::refused(&sample, table));
+            all.extend(events::refused(&backlog, table));
         }
         all.extend(figures.blocked.as_ref().and_then(|keys| events::blocked(keys, table)));
     }
@@ -182,7 +182,7 @@ mod tests {
                 at: SystemTime::now(),
                 looked: Instant::now().checked_sub(Duration::from_secs(age_s)).unwrap(),
                 unfinished: crate::outbox::Unfinished { waiting: 0, failed: 0, dead: 1 },
-                sample: None,
+                backlog: None,
                 blocked: None,
                 sources: Vec::new(),
                 snapshots: None,

@@ -189,7 +189,7 @@ impl Numbers {
     /// Adds a sample of the current figures to the history that the plots show.
     pub(super) fn sample(&mut self) {
         let figures = self.figures.as_ref().filter(|figures| !figures.is_stale());
-        let backlog = figures.and_then(Figures::backlog);
+        let backlog = figures.and_then(|figures| figures.backlog.as_ref());
         let sample = Sample {
             at: Instant::now(),
             published: self.settled.published,

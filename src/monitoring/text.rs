@@ -239,7 +239,7 @@ impl Text {
         });
         self.labelled("outboxd_events", "status", counts.into_iter().flatten());
 
-        let backlog = figures.and_then(Figures::backlog);
+        let backlog = figures.and_then(|figures| figures.backlog.as_ref());
         let states = backlog.map(|backlog| {
             [
                 ("due", backlog.due),
@@ -265,7 +265,7 @@ impl Text {
 
         let blocked = figures.and_then(|figures| figures.blocked.as_ref());
         self.optional("outboxd_blocked_keys", blocked.map(|keys| keys.count as f64));
-        let sample = figures.and_then(|figures| figures.sample.as_ref());
+        let sample = figures.and_then(|figures| figures.backlog.as_ref());
         let bounds = [
             sample.map(|sample| ("backlog", sample.more.into())),
             blocked.map(|keys| ("blocked_keys", keys.more.into())),

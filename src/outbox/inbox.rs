@@ -107,7 +107,7 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
     let written =
         transaction.changed(sql::inbox::FIRST_TIME, values![consumer, event_id]).map_err(|error| {
             let ours = failure_needing("recording the event in event_inbox", &error, PRIVILEGES);
-            with_inbox_remedy(of_application(ours), &error, create_it())
+            with_inbox_remedy(of_application(ours, &error), &error, create_it())
         })?;
     Ok(written == 1)
 }

@@ -72,12 +72,12 @@ pub(crate) use copies::SuspectCopy;
 pub(crate) use inspect::{Announcement, Conditions, Durability, Likeness, Peer, Peers, RelayFacts, StandBy};
 pub(crate) use operate::alert_facts::{AlertFacts, Strays};
 pub(crate) use operate::backlog::{
-    BacklogSample, Wait, are_many_scheduled, backoff_end, has_finished_before, sample_backlog,
+    Wait, are_many_scheduled, backoff_end, has_finished_before, sample_backlog,
 };
 pub(crate) use operate::refusals::{RefusalGroup, Refusals, refusals};
 pub(crate) use operate::{
-    ChangeReport, ChangeScope, RETRYABLE, ShouldContinue, SnapshotHolder, checkpoint, listed, published,
-    purge, retry, skip, with_new_causes,
+    ChangeScope, RETRYABLE, ShouldContinue, checkpoint, listed, published, purge, retry, skip,
+    with_new_causes,
 };
 pub(crate) use settle::{confirms, late::LateConfirm, late::write_confirms};
 pub(crate) use store::{ClaimResult, Store};

@@ -79,8 +79,8 @@ pub use crate::error::finding::{Finding, State};
 pub use crate::event::reason::Reason;
 pub use host::answer::Answer;
 pub use host::background::{RelayHandle, Stopped};
-pub(crate) use host::preview::{DryRun, Sample, ShownMessage, preview_each, sample};
 pub use host::preview::{Plan, Preview, Previewed, preview_with};
+pub(crate) use host::preview::{Sample, ShownMessage, preview_each, sample};
 pub use host::progress::Status;
 pub use host::stage1::Stage1;
 pub use host::wake::WakeUp;
@@ -132,6 +132,8 @@ enum OnRefusal {
 
 /// The result of [`Relay::tick`] or [`Relay::drain`].
 #[derive(Debug, Clone)]
+#[non_exhaustive]
+#[must_use = "a tick reports an outage and the events that it has left only in this result"]
 pub struct Tick {
     /// The number of events with each kind of outcome.
     pub tally: Tally,

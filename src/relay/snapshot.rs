@@ -28,14 +28,14 @@ impl SnapshotLog {
         // An error is ignored, because the relay works without this query, and `outboxd check` reports the error.
         let Some(Ok(holders)) = engine.table.lend_pool_and_wait(query, || stop.requested()) else { return };
 
-        let is_gone = |named: &mut String| !holders.iter().any(|holder| holder.snapshot.owner() == *named);
+        let is_gone = |named: &mut String| !holders.iter().any(|holder| holder.owner() == *named);
         if let Some(owner) = self.named.take_if(is_gone) {
             log::info!("{owner} no longer keeps vacuum from removing dead rows");
         }
         if was_search_slow && self.named.is_none() {
             if let Some(oldest) = holders.first() {
                 oldest.finding().log();
-                self.named = Some(oldest.snapshot.owner());
+                self.named = Some(oldest.owner());
             }
         }
     }

@@ -14,7 +14,7 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server, item};
 use crate::event::Tally;
 use crate::monitoring::Figures;
-use crate::outbox::{BacklogSample, Outbox, are_many_scheduled, sample_backlog};
+use crate::outbox::{Backlog, Outbox, are_many_scheduled, sample_backlog};
 use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::source::{Mover, grouped};
 
@@ -39,7 +39,7 @@ pub(super) struct RunSummary {
     /// fails.
     pub(super) unusable: Option<Error>,
     /// The counts of the waiting events. They are read only if no event was due, and may be lower bounds.
-    pub(super) backlog: Option<Result<BacklogSample>>,
+    pub(super) backlog: Option<Result<Backlog>>,
     /// A note that says when the next event's back-off ends. It is empty if no event backs off.
     pub(super) backoff_note: String,
     /// This is true if the backlog was not counted, because so many events are scheduled that counting would be slow.
@@ -175,7 +175,7 @@ fn read_backlog(
     options: &Once,
     wants_figures: bool,
     run: &Mutex<RunSummary>,
-) -> Option<Result<BacklogSample>> {
+) -> Option<Result<Backlog>> {
     if !options.json && !wants_figures && are_many_scheduled(outbox) == Ok(true) {
         lock(run).is_uncounted = true;
         return None;
@@ -184,8 +184,8 @@ fn read_backlog(
     let backlog = sample_backlog(outbox);
     lock(run).backlog = Some(backlog.clone());
     if !options.json {
-        if let Ok(sample) = &backlog {
-            let note = events::backoff_note(outbox, &sample.backlog);
+        if let Ok(backlog) = &backlog {
+            let note = events::backoff_note(outbox, &backlog);
             lock(run).backoff_note = note.to_string();
         }
     }
@@ -215,7 +215,7 @@ fn inspect_table(
 }
 
 /// Records the figures for the metrics file. `backlog` saves a query if the run has already read it.
-fn gather_figures(outbox: &mut Outbox, backlog: Option<Result<BacklogSample>>, run: &Mutex<RunSummary>) {
+fn gather_figures(outbox: &mut Outbox, backlog: Option<Result<Backlog>>, run: &Mutex<RunSummary>) {
     match Figures::gather(outbox, backlog) {
         Ok((figures, _)) => lock(run).figures = Some(figures),
         Err(error) => log::warn!("reading the backlog for metrics_file failed: {error}"),

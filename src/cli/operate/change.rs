@@ -20,7 +20,7 @@ use crate::error::Result;
 use crate::error::remedy::Remedy;
 use crate::outbox::operate::PURGE_GRANT;
 use crate::outbox::{
-    ChangeReport, ChangeScope, Filter, Listed, Outbox, Reference, Retry, ShouldContinue, Skip, Status,
+    ChangeScope, Changes, Filter, Listed, Outbox, Reference, Retry, ShouldContinue, Skip, Status,
 };
 use crate::shell;
 
@@ -84,15 +84,13 @@ pub(super) struct Performed<'a> {
     matches: &'a ArgMatches,
     table: TableName,
     pub(super) scope: ChangeScope,
-    pub(super) result: ChangeReport,
+    pub(super) changes: Changes,
     /// The events that the user named by id, and that the command should have changed but has not.
     left: Vec<Listed>,
     /// The rows among `left` that no retry can send, because their payload has been erased.
     erased: BTreeSet<i64>,
     /// The named events for which nothing was left to do.
     done: Vec<Listed>,
-    /// True if more events match than `--limit` has allowed.
-    is_cut_short: bool,
     names: Resolved,
     /// If no event matched, these sentences say how the flags match.
     hints: Vec<&'static str>,
@@ -112,11 +110,10 @@ pub(super) fn perform<'a>(
     verb: Verb,
     matches: &'a ArgMatches,
     mut filter: Filter,
-    change: impl Fn(&mut Outbox, Filter, ChangeScope, bool, ShouldContinue<'_>) -> Result<ChangeReport>,
+    change: impl Fn(&mut Outbox, Filter, ChangeScope, bool, ShouldContinue<'_>) -> Result<Changes>,
 ) -> Result<Performed<'a>> {
     outbox.report_hidden_rows(verb.privileges())?;
-    let scope =
-        ChangeScope { cause: filter::cause(matches), ..ChangeScope::begin(outbox, &filter, verb.grant())? };
+    let scope = ChangeScope::begin(outbox, &filter, verb.grant())?;
     let mut names = filter::resolve(outbox, &mut filter)?;
     let rows: BTreeSet<i64> = filter
         .events
@@ -133,6 +130,7 @@ pub(super) fn perform<'a>(
         });
     }
     let mut changed = 0;
+    let scope = ChangeScope { looks_past_limit: !matches!(verb, Verb::Purge), ..scope };
     let result = change(outbox, filter.clone(), scope, dry_run, &mut |so_far| {
         changed = so_far.changed;
         if let Some(progress) = &progress {
@@ -145,14 +143,12 @@ pub(super) fn perform<'a>(
     if result.is_err() && changed > 0 {
         print::error(format_args!("{done} at least {} before the command failed", events(changed)));
     }
-    let mut result = result?;
+    let changes = result?;
 
-    let named = result.named_left(outbox, &rows, |event| verb.is_done(&filter, event))?;
-    let mut is_cut_short = false;
+    let named = changes.named_left(outbox, &rows, |event| verb.is_done(&filter, event))?;
     if !matches!(verb, Verb::Purge) {
         // A row that has vanished while the command ran may have been published and deleted.
         names.missing.extend(named.missing.iter().map(|row| report::missing(outbox, &row.to_string())));
-        is_cut_short = result.is_cut_short(outbox)?;
     }
 
     let erased = match verb {
@@ -160,21 +156,18 @@ pub(super) fn perform<'a>(
         Verb::Skip | Verb::Purge => BTreeSet::new(),
     };
 
-    let changes = &result.changes;
-    let has_no_match = changes.matched + result.scheduled == 0;
-    let has_flags = !filter.is_empty() || scope.cause.is_some();
-    let is_filtered_out = has_no_match && has_flags && filter.events.is_empty();
+    let has_no_match = changes.matched + changes.scheduled == 0;
+    let is_filtered_out = has_no_match && !filter.is_empty() && filter.events.is_empty();
     let hints = if has_no_match { no_match::hints(&filter) } else { Vec::new() };
     Ok(Performed {
         verb,
         matches,
         table: outbox.table().clone(),
         scope,
-        result,
+        changes,
         left: named.undone,
         erased,
         done: named.done,
-        is_cut_short,
         names,
         hints,
         is_filtered_out,
@@ -205,7 +198,7 @@ fn start_progress(
 impl Performed<'_> {
     /// Returns the number of events that were changed, or that a dry run would change.
     pub(super) fn count(&self) -> u64 {
-        if self.matches.get_flag("dry-run") { self.result.tried() } else { self.result.changes.changed }
+        if self.matches.get_flag("dry-run") { self.changes.tried() } else { self.changes.changed }
     }
 
     /// Prints the result and returns the exit code. The command adds its own `sentences` to the text output, or its own
@@ -241,8 +234,8 @@ impl Performed<'_> {
         if !self.names.missing.is_empty() {
             return Exit::Missing;
         }
-        let is_incomplete = self.result.is_incomplete(self.matches.get_flag("dry-run"));
-        if is_incomplete || self.is_cut_short || !self.left.is_empty() {
+        let is_incomplete = self.changes.is_incomplete(self.matches.get_flag("dry-run"));
+        if is_incomplete || self.changes.is_cut_short || !self.left.is_empty() {
             Exit::Incomplete
         } else {
             Exit::Done
@@ -254,7 +247,7 @@ impl Performed<'_> {
     }
 
     fn json(&self, why_left: impl Fn(Line, &Listed) -> Line) -> Value {
-        let changes = &self.result.changes;
+        let changes = &self.changes;
         let dry_run = self.matches.get_flag("dry-run");
         let left = self
             .left
@@ -266,17 +259,17 @@ impl Performed<'_> {
             "matched": changes.matched,
             "changed": changes.changed,
             "past_deadline": changes.overdue,
-            "kept": self.result.kept_by_table(),
+            "kept": self.changes.kept_by_table(),
             "being_sent": (!dry_run).then(|| changes.being_sent()),
             "stopped_at": changes.stopped_at,
             "examples": changes.examples.iter().map(report::event).collect::<Value>(),
             "left": left.collect::<Value>(),
-            "unchanged": self.result.unchanged_rows,
+            "unchanged": self.changes.unchanged_rows,
         })
     }
 
     fn lines(&self, why_left: impl Fn(Line, &Listed) -> Line, sentences: Vec<Line>) -> Vec<Line> {
-        let changes = &self.result.changes;
+        let changes = &self.changes;
         let dry_run = self.matches.get_flag("dry-run");
         let mut lines: Vec<_> = self.names.numeric_event_ids.iter().map(Line::new).collect();
         let would = if dry_run { "would have " } else { "" };
@@ -289,9 +282,9 @@ impl Performed<'_> {
         let kept = "the table rejected or ignored the change; look for a foreign key, a trigger, a rule, a \
             damaged value, or a duplicate id";
         let blocking = "a later event of the same key could not be skipped, and must not arrive alone";
-        let being_sent = changes.being_sent().saturating_sub(self.result.blocking);
-        let kept_by_table = self.result.kept_by_table();
-        for (count, why) in [(being_sent, locked), (kept_by_table, kept), (self.result.blocking, blocking)] {
+        let being_sent = changes.being_sent().saturating_sub(self.changes.blocking);
+        let kept_by_table = self.changes.kept_by_table();
+        for (count, why) in [(being_sent, locked), (kept_by_table, kept), (self.changes.blocking, blocking)] {
             if count > 0 && !dry_run {
                 lines.push(report::left(events(count)).text(why));
             }
@@ -306,12 +299,12 @@ impl Performed<'_> {
             let is_waiting = Status::parse(&event.status) == Some(Status::Waiting);
             lines.push(if is_waiting { line.advice(&self.see(event)) } else { line });
         }
-        if self.is_cut_short {
+        if self.changes.is_cut_short {
             lines.push(report::left("further events").text("--limit was reached"));
         }
 
         lines.extend(sentences);
-        let unchanged = &self.result.unchanged_rows;
+        let unchanged = &self.changes.unchanged_rows;
         if self.left.is_empty() && !unchanged.is_empty() && !matches!(self.verb, Verb::Purge) {
             let rows = Vec::from_iter(unchanged.iter().map(|row| format!("row:{row}")));
             lines.push(Line::new(format_args!("the events that were left include {}", rows.join(" "))));

@@ -156,6 +156,7 @@ pub(super) fn read(matches: &ArgMatches) -> Filter {
         newer_than: one(matches, "filter_newer_than"),
         published_since: one(matches, "filter_since"),
         published_until: one(matches, "filter_until"),
+        cause: one(matches, "filter_cause"),
         error: one(matches, "filter_error"),
     }
 }
@@ -190,11 +191,6 @@ pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> cra
         }
     }
     Ok(())
-}
-
-/// Returns the value of `--cause`, if it was given. The [`Filter`] of [`read`] lacks this condition.
-pub(super) fn cause(matches: &ArgMatches) -> Option<Reason> {
-    one(matches, "filter_cause")
 }
 
 /// Returns the value of `--limit`, if it was given.

@@ -38,9 +38,8 @@ pub(super) fn list(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
 
     let limit = filter::limit(matches).unwrap_or(LIMIT);
     let after = filter::one(matches, "after");
-    let cause = filter::cause(matches);
     let list = outbox::List { filter: filter.clone(), limit, newest: matches.get_flag("newest"), after };
-    let listing = outbox.list_by_cause(&list, cause)?;
+    let listing = outbox.list(&list)?;
     if listing.events.is_empty() && after.is_none() {
         for hint in no_match::hints(&filter) {
             print::note(hint);

@@ -76,7 +76,7 @@ pub(super) fn purge(
             }
         })?;
 
-    if let Some(why) = &purged.result.why_kept {
+    if let Some(why) = &purged.changes.why_kept {
         log::warn!("{why}");
     }
     let cutoff = cutoff(purged.scope.began, finished_before);

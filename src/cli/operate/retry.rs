@@ -13,7 +13,7 @@ use crate::cli::flags::{examples, switch, valued};
 use crate::cli::layout::Line;
 use crate::cli::print;
 use crate::error::Error;
-use crate::outbox::{self, ChangeReport, Deadline, Filter, Outbox, RETRYABLE, Status, When};
+use crate::outbox::{self, Changes, Deadline, Filter, Outbox, RETRYABLE, Status, When};
 use crate::text;
 
 const ABOUT_SKIPPED: &str = "\
@@ -85,7 +85,8 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
             outbox::retry(outbox, &retry, scope, should_continue)
         },
     )?;
-    let ChangeReport { changes, erased, scheduled, due_too_late, .. } = &retried.result;
+    let changes = &retried.changes;
+    let Changes { erased, scheduled, due_too_late, .. } = changes;
     let _warning = print::Last::new(|| {
         if *due_too_late > 0 {
             warn_of_deadlines(*due_too_late, matches.get_flag("dry-run"));
@@ -167,7 +168,7 @@ fn warn_of_deadlines(count: u64, dry_run: bool) {
 
 /// Returns a usage error if no events are selected, or if the chosen statuses cannot be retried with the given flags.
 fn check(filter: &Filter, matches: &ArgMatches, deadline: Deadline) -> Result<(), Error> {
-    let is_unfiltered = filter.is_empty() && filter::cause(matches).is_none() && !matches.get_flag("all");
+    let is_unfiltered = filter.is_empty() && !matches.get_flag("all");
     refuse_if(
         is_unfiltered,
         "retry: say which events to retry, or use --all for every DEAD event and every \

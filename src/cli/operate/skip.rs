@@ -48,7 +48,7 @@ pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
         may_be_reason,
         "skip: put the ids before --reason, and quote a reason of several words",
     )?;
-    let is_unfiltered = filter.is_empty() && filter::cause(matches).is_none() && !matches.get_flag("all");
+    let is_unfiltered = filter.is_empty() && !matches.get_flag("all");
     report::refuse_if(
         is_unfiltered,
         "skip: say which events to skip, or use --all for every WAITING, FAILED and DEAD event",
@@ -73,13 +73,13 @@ pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
     let mut head = None;
     if let (true, Some(key)) = (head_only, &filter.ordering_key) {
         skipped.is_filtered_out = false;
-        head = Some(about_head(outbox, key, &skipped.result.changes)?);
+        head = Some(about_head(outbox, key, &skipped.changes)?);
     }
     let mut leaves_work = head.as_ref().is_some_and(|head| head.is_left);
     let why_left = |status| (!SKIPPABLE.contains(&status)).then_some("finished events cannot be skipped");
     let exit = skipped.report(why_left, Vec::from_iter(head.map(|head| head.line)), Value::Null);
 
-    if !head_only && filter::cause(matches).is_none() {
+    if !head_only {
         for sentence in rows_in_sources(outbox, &filter)? {
             print::error(sentence);
             leaves_work = true;
@@ -126,6 +126,7 @@ fn rows_in_sources(outbox: &mut Outbox, filter: &Filter) -> Result<Vec<String>, 
     if outbox.config.sources.is_empty()
         || !takes_waiting
         || !filter.events.is_empty()
+        || filter.cause.is_some()
         || filter.error.is_some()
     {
         return Ok(Vec::new());

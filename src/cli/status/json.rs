@@ -6,7 +6,7 @@ use super::{BrokerView, DatabaseView, Overview, blocking_reason};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::{Error, Result};
-use crate::outbox::{BlockedKey, BlockedKeys, DEPTH_MAX, RefusalGroup, Refusals, SnapshotHolder};
+use crate::outbox::{BlockedKey, BlockedKeys, DEPTH_MAX, OldSnapshot, RefusalGroup, Refusals};
 use crate::publisher::{Alarms, BrokerInfo};
 use crate::source::{Survey, grouped};
 
@@ -43,7 +43,7 @@ impl Overview {
         let counts: Option<Map<_, _>> = seen
             .map(|seen| seen.counts.iter().map(|(status, count)| (status.clone(), json!(count))).collect());
         let refusals = seen.and_then(|seen| seen.refusals.as_ref().ok());
-        let backlog = seen.map(|seen| &seen.sample.backlog);
+        let backlog = seen.map(|seen| &seen.backlog);
         let oldest_due = backlog.and_then(|backlog| backlog.oldest_due);
         json!({
             "table": self.table.to_string(),
@@ -56,7 +56,7 @@ impl Overview {
             "scheduled": backlog.map(|backlog| backlog.scheduled),
             "held_back": backlog.map(|backlog| backlog.held_back),
             "oldest_due_age_seconds": oldest_due.map(|age| age.as_secs_f64()),
-            "backlog_more": seen.map(|seen| seen.sample.more),
+            "backlog_more": seen.map(|seen| seen.backlog.more),
             "refusals": refusals.map(|refusals| refusals_json(refusals, &self.table)),
             "sources": seen.and_then(|seen| list(&seen.sources, source_json)),
             "blocked_keys": seen.and_then(|seen| seen.blocked.as_ref().ok()).map(blocked_keys_json),
@@ -81,8 +81,7 @@ fn list<T>(part: &Result<Vec<T>>, each: fn(&T) -> Value) -> Option<Value> {
     Some(part.as_ref().ok()?.iter().map(each).collect())
 }
 
-fn snapshot_json(holder: &SnapshotHolder) -> Value {
-    let snapshot = &holder.snapshot;
+fn snapshot_json(snapshot: &OldSnapshot) -> Value {
     json!({
         "kind": snapshot.kind,
         "name": snapshot.name,
@@ -90,7 +89,7 @@ fn snapshot_json(holder: &SnapshotHolder) -> Value {
         "age_seconds": snapshot.age.map(|age| age.as_secs_f64()),
         "transactions": snapshot.transactions,
         "state": snapshot.state,
-        "certain": holder.is_certain,
+        "certain": snapshot.is_certain,
     })
 }
 

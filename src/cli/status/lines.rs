@@ -11,7 +11,7 @@ use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::error::{Error, Result};
 use crate::outbox::{
-    BacklogSample, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, RefusalGroup, Refusals, ServerInfo,
+    Backlog, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, RefusalGroup, Refusals, ServerInfo,
     with_new_causes,
 };
 use crate::publisher::Alarms;
@@ -28,7 +28,7 @@ impl Overview {
 
         lines.push(Line::default());
         lines.extend(self.count_lines(&seen.counts));
-        lines.extend(backlog_lines(&seen.sample, min_age, &seen.backoff_note));
+        lines.extend(backlog_lines(&seen.backlog, min_age, &seen.backoff_note));
         lines.extend(part_lines("sources", &seen.sources, |all| all.iter().flat_map(source_lines).collect()));
         lines.extend(part_lines("dead and refused events", &seen.refusals, |refusals| {
             refusal_lines(refusals, &self.table)
@@ -146,14 +146,10 @@ fn bounded(count: u64, more: bool) -> String {
     format!("{count}{}", if more { "+" } else { "" })
 }
 
-fn backlog_lines(
-    BacklogSample { backlog, more }: &BacklogSample,
-    min_age: &str,
-    backoff_note: &Remedy,
-) -> Vec<Line> {
-    let oldest = |age| format!(", the oldest for {}{}", text::at_least(*more), text::age(age));
+fn backlog_lines(backlog: &Backlog, min_age: &str, backoff_note: &Remedy) -> Vec<Line> {
+    let oldest = |age| format!(", the oldest for {}{}", text::at_least(backlog.more), text::age(age));
     let oldest = backlog.oldest_due.map(oldest).unwrap_or_default();
-    let count = |name, count| named(name).text(format_args!("{:>10}", bounded(count, *more)));
+    let count = |name, count| named(name).text(format_args!("{:>10}", bounded(count, backlog.more)));
     let mut lines = vec![
         count("due now", backlog.due).text(oldest).after_gap(),
         count("too young", backlog.young).text(format_args!(" (min_age {min_age})")),

@@ -15,8 +15,8 @@ use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::error::{Error, Result};
 use crate::outbox::{
-    self, AlertFacts, BacklogSample, BlockedKey, BlockedKeys, Outbox, Refusals, ServerInfo, SnapshotHolder,
-    Status, StatusCount, Unfinished,
+    self, AlertFacts, Backlog, BlockedKey, BlockedKeys, OldSnapshot, Outbox, Refusals, ServerInfo, Status,
+    StatusCount, Unfinished,
 };
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, ConnectedNode, Session};
 use crate::source::{Counting, Survey};
@@ -52,12 +52,12 @@ struct DatabaseView {
     server: ServerInfo,
     /// The number of events in each status, or `None` for a status that was not counted.
     counts: Vec<(String, Option<u64>)>,
-    sample: BacklogSample,
+    backlog: Backlog,
     /// A note that says when the next event's back-off ends. It is empty if no event backs off.
     backoff_note: Remedy,
     refusals: Result<Refusals>,
     blocked: Result<BlockedKeys>,
-    snapshots: Result<Vec<SnapshotHolder>>,
+    snapshots: Result<Vec<OldSnapshot>>,
     findings: Result<Vec<Finding>>,
     sources: Result<Vec<Survey>>,
     /// The warning that events have been due for a few polls. It is not printed if an alert says more.
@@ -120,7 +120,7 @@ fn read_database(config: &Settings, broker: Option<&BrokerView>, history: Histor
     // No figure depends on the routes, so they matter only if they show that the relay's configuration is missing.
     let other_routes = events::compare_with_relays(&mut outbox)?.filter(|other| other.are_unknown);
     let counts = count(&mut outbox, history);
-    let sample = outbox::sample_backlog(&mut outbox)?;
+    let backlog = outbox::sample_backlog(&mut outbox)?;
     let refusals = outbox::refusals(&mut outbox);
     let full_queue =
         refusals.as_ref().ok().and_then(|refusals| events::full_queue(refusals, &config.amqp_url));
@@ -134,7 +134,7 @@ fn read_database(config: &Settings, broker: Option<&BrokerView>, history: Histor
     }
 
     let could_send = broker.is_some_and(|broker| broker.alarms.is_ok()) && !server.read_only;
-    let unattended = if could_send { events::unattended(&sample.backlog, config) } else { None };
+    let unattended = if could_send { events::unattended(&backlog, config) } else { None };
     let snapshots = outbox.snapshot_holders(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
 
     let late_after = alerts::usually_late_after(config);
@@ -145,7 +145,7 @@ fn read_database(config: &Settings, broker: Option<&BrokerView>, history: Histor
     };
     let alerts = read_facts(&mut outbox).and_then(|facts| {
         let late = |survey| alerts::of_late_rows(survey, late_after, &config.database.table);
-        let mut all = alerts::of_events(&facts.corrected_by(&sample), late_after, config);
+        let mut all = alerts::of_events(&facts.corrected_by(&backlog), late_after, config);
         all.extend(sources.iter().flatten().filter_map(late));
         if !could_send {
             alerts::blame_the_outage(&mut all, &config.database.table);
@@ -158,11 +158,11 @@ fn read_database(config: &Settings, broker: Option<&BrokerView>, history: Histor
         Ok(all)
     });
 
-    let backoff_note = events::backoff_note(&mut outbox, &sample.backlog);
+    let backoff_note = events::backoff_note(&mut outbox, &backlog);
     Ok(DatabaseView {
         server,
         counts: counts.by_status,
-        sample,
+        backlog,
         backoff_note,
         refusals,
         blocked,

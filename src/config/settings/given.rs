@@ -7,8 +7,8 @@ use super::setting::Setting;
 use super::table::SETTINGS;
 use crate::config::is_libpq_variable;
 use crate::config::url::names_password;
-use crate::error::Kind;
 use crate::error::finding::Finding;
+use crate::error::{Error, Kind};
 use crate::text::cut;
 
 /// The maximum number of characters of a name or a value that a problem quotes.
@@ -179,6 +179,14 @@ impl fmt::Debug for Problems {
 }
 
 impl std::error::Error for Problems {}
+
+/// The error has the kind [`Kind::Configuration`], and lists the problems in one line.
+impl From<Problems> for Error {
+    fn from(problems: Problems) -> Self {
+        let texts: Vec<_> = problems.0.iter().map(Problem::to_string).collect();
+        Self::new(Kind::Configuration, texts.join("; "))
+    }
+}
 
 /// Returns the value that takes effect for the named setting: the last one from the origin with the highest rank.
 pub(crate) fn effective<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {

@@ -6,6 +6,7 @@ use super::lists::LIST;
 
 /// The description of one setting: its name, its default and its help text.
 #[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
 pub struct Setting {
     /// The setting's key in the configuration file. The flag and the environment variable are derived from this name.
     pub name: &'static str,

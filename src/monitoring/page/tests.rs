@@ -7,7 +7,7 @@ use crate::config::TableName;
 use crate::diagnosis::alerts;
 use crate::error::remedy::Remedy;
 use crate::event::Event;
-use crate::outbox::{AlertFacts, Backlog, BacklogSample, BlockedKeys, Unfinished, Wait};
+use crate::outbox::{AlertFacts, Backlog, BlockedKeys, Unfinished, Wait};
 use crate::policy::Settlement;
 use crate::relay::Happening;
 use crate::testing::remedies::hostile_text;
@@ -51,16 +51,14 @@ fn figures_of(settings: &Settings) -> Figures {
         sources: vec![crate::source::Survey { name: EVIL.into(), ..Default::default() }],
         snapshots: None,
         unfinished: Unfinished { waiting: 12_345, failed: 2, dead: 1 },
-        sample: Some(BacklogSample {
-            backlog: Backlog {
-                due: 3,
-                young: 1,
-                backing_off: 2,
-                scheduled: 1,
-                held_back: 4,
-                oldest_due: Some(Duration::from_secs(400)),
-                oldest_refused: Some(Duration::from_secs(1500)),
-            },
+        backlog: Some(Backlog {
+            due: 3,
+            young: 1,
+            backing_off: 2,
+            scheduled: 1,
+            held_back: 4,
+            oldest_due: Some(Duration::from_secs(400)),
+            oldest_refused: Some(Duration::from_secs(1500)),
             more: false,
         }),
         blocked: Some(BlockedKeys {
@@ -200,7 +198,7 @@ fn a_full_queue_shows_as_a_warning_and_later_as_an_error() {
         let backlog = Backlog { backing_off: 20, oldest_refused, ..Backlog::default() };
         numbers.figures = Some(Figures {
             unfinished: Unfinished { waiting: 0, failed: 20, dead: 0 },
-            sample: Some(BacklogSample { backlog, more: false }),
+            backlog: Some(backlog),
             blocked: None,
             alerts: alerts_of(
                 &AlertFacts { refused: waited(age), ..AlertFacts::default() },

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::*;
 use crate::error::Server;
-use crate::outbox::{Backlog, BacklogSample, BlockedKeys, Unfinished};
+use crate::outbox::{Backlog, BlockedKeys, Unfinished};
 use crate::relay::{Contact, Happening};
 
 fn at(seconds: u64) -> SystemTime {
@@ -17,19 +17,19 @@ fn figures() -> Figures {
         at: at(1_700_000_100),
         looked: Instant::now(),
         unfinished: Unfinished { waiting: 5, failed: 2, dead: 1 },
-        sample: Some(BacklogSample {
-            backlog: Backlog {
-                due: 3,
-                young: 1,
-                backing_off: 2,
-                scheduled: 1,
-                held_back: 4,
-                oldest_due: Some(Duration::from_millis(90_500)),
-                oldest_refused: Some(Duration::from_secs(1500)),
-            },
+        backlog: Some(Backlog {
+            due: 3,
+            young: 1,
+            backing_off: 2,
+            scheduled: 1,
+            held_back: 4,
+            oldest_due: Some(Duration::from_millis(90_500)),
+            oldest_refused: Some(Duration::from_secs(1500)),
             more: false,
         }),
         snapshots: Some(vec![crate::outbox::OldSnapshot {
+            is_certain: true,
+            is_own: true,
             kind: "session".into(),
             name: "4711".into(),
             application: None,
@@ -128,7 +128,7 @@ fn a_metric_with_an_unknown_or_stale_value_has_no_sample() {
     assert!(!text(&numbers).contains("\noutboxd_oldest_due_age_seconds "));
     assert!(!text(&numbers).contains("\noutboxd_last_success_timestamp_seconds "));
     assert!(text(&numbers).contains("\noutboxd_up{server=\"broker\"} 0\n"));
-    numbers.figures = Some(Figures { sample: None, ..figures() });
+    numbers.figures = Some(Figures { backlog: None, ..figures() });
     assert!(text(&numbers).contains("\noutboxd_events{status=\"dead\"} 1\n"));
     assert!(!text(&numbers).contains("\noutboxd_backlog_events{"));
     let long_ago = Instant::now().checked_sub(Duration::from_secs(601)).unwrap();

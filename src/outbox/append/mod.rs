@@ -191,7 +191,7 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         Function::LockKeys => format!("locking ordering keys of {table}"),
         _ => format!("writing an event into {table}"),
     };
-    let ours = of_application(failure(&what, error));
+    let ours = of_application(failure(&what, error), error);
     let init = init_command(table);
     let code = error.code();
     let class = code.and_then(|state| state.code().get(..2));

@@ -1,7 +1,7 @@
 //! Reads the facts about the outbox from which `diagnosis::alerts` judges it. This file only reads, and each query
 //! reads a limited number of rows.
 
-use super::backlog::{BacklogSample, DUE_MIN, Wait, heads_due_for};
+use super::backlog::{Backlog, DUE_MIN, Wait, heads_due_for};
 use super::query::{Fields, Query, read_fact};
 use crate::error::Result;
 use crate::error::finding::Finding;
@@ -99,12 +99,12 @@ impl AlertFacts {
 
     /// Corrects these facts by a look at the whole backlog, which searches further back for the time at which a key was
     /// released.
-    pub(crate) fn corrected_by(mut self, sample: &BacklogSample) -> Self {
-        if sample.more {
+    pub(crate) fn corrected_by(mut self, backlog: &Backlog) -> Self {
+        if backlog.more {
             return self;
         }
         if let Some(due) = &mut self.due {
-            due.time = due.time.min(sample.backlog.oldest_due.unwrap_or_default());
+            due.time = due.time.min(backlog.oldest_due.unwrap_or_default());
         }
         self
     }

@@ -5,14 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::backlog::{self, Backlog, ServerInfo, StatusCount, Unfinished};
-use super::change::{ChangeReport, ChangeScope, Changes, NamedLeft, Purge, Retry, Skip};
+use super::change::{ChangeScope, Changes, NamedLeft, Purge, Retry, Skip};
 use super::filter::Filter;
 use super::list::{self, List, Listed, Listing};
 use super::query::read_fact;
 use super::show::{self, Show, Shown};
-use super::{BlockedKeys, OldSnapshot, PURGE_GRANT, SnapshotHolder, blocked, named};
+use super::{BlockedKeys, OldSnapshot, PURGE_GRANT, blocked, named};
 use crate::error::Result;
-use crate::event::Reason;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
 
@@ -24,12 +23,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn list(&mut self, list: &List) -> Result<Listing> {
-        self.list_by_cause(list, None)
-    }
-
-    /// Works like [`Outbox::list`]. Given a cause, it lists only the events that failed for that reason.
-    pub(crate) fn list_by_cause(&mut self, list: &List, cause: Option<Reason>) -> Result<Listing> {
-        list::list(self, list, cause)
+        list::list(self, list)
     }
 
     /// Returns the name of each column that cannot be read in the row with the id `row`, together with the reason.
@@ -138,22 +132,22 @@ impl Outbox {
         filter: &Filter,
         dry_run: bool,
         is_done: impl Fn(&Listed) -> bool,
-        change: impl FnOnce(&mut Self, ChangeScope) -> Result<ChangeReport>,
+        change: impl FnOnce(&mut Self, ChangeScope) -> Result<Changes>,
     ) -> Result<Changes> {
         let scope = ChangeScope::begin(self, filter, None)?;
         let rows = named::rows_of(self, &filter.events)?;
-        let report = change(self, scope)?;
+        let changes = change(self, scope)?;
         if dry_run {
-            return Ok(report.changes);
+            return Ok(changes);
         }
 
         let mut left = NamedLeft::default();
-        if report.changes.stopped_at.is_none() {
-            left = report.named_left(self, &BTreeSet::from_iter(rows.concat()), is_done)?;
+        if changes.stopped_at.is_none() {
+            left = changes.named_left(self, &BTreeSet::from_iter(rows.concat()), is_done)?;
         }
         let unknown = filter.events.iter().zip(&rows).filter(|(_, rows)| rows.is_empty());
         left.missing.extend(unknown.map(|(event, _)| event.clone()));
-        report.into_complete(verb, &left)
+        changes.into_complete(verb, &left)
     }
 
     /// Deletes the events that were finished at least [`Purge::finished_before`] ago, the lowest ids first.
@@ -174,11 +168,11 @@ impl Outbox {
         mut should_continue: impl FnMut(&Changes) -> bool,
     ) -> Result<Changes> {
         let scope = ChangeScope::begin(self, &purge.filter, Some(PURGE_GRANT))?;
-        let report = super::purge(self, purge, scope, &mut should_continue)?;
-        if let Some(why) = report.why_kept {
+        let changes = super::purge(self, purge, scope, &mut should_continue)?;
+        if let Some(why) = &changes.why_kept {
             log::warn!("{why}");
         }
-        Ok(report.changes)
+        Ok(changes)
     }
 }
 
@@ -206,7 +200,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn backlog(&mut self) -> Result<Backlog> {
-        Ok(backlog::read_backlog(self, None)?.backlog)
+        backlog::read_backlog(self, None)
     }
 
     /// Returns true if any event is due and not held back by an earlier event with the same ordering key. An event that
@@ -256,6 +250,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub fn old_snapshots(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
-        self.snapshot_holders(age, transactions).map(SnapshotHolder::own)
+        let holders = self.snapshot_holders(age, transactions)?;
+        Ok(holders.into_iter().filter(|holder| holder.is_own).collect())
     }
 }

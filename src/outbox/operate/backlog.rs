@@ -11,6 +11,7 @@ use crate::outbox::sql::{self, values};
 
 /// The number of events that have one status.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct StatusCount {
     /// The status as it is stored, or `(null)` for events without a status.
     pub status: String,
@@ -20,6 +21,7 @@ pub struct StatusCount {
 
 /// The numbers of WAITING, FAILED and DEAD events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Unfinished {
     /// The number of WAITING events.
     pub waiting: u64,
@@ -31,6 +33,7 @@ pub struct Unfinished {
 
 /// The unfinished events, counted by the reason why they are still waiting.
 #[derive(Debug, Clone, PartialEq, Default)]
+#[non_exhaustive]
 pub struct Backlog {
     /// The number of events that may be sent now, including the events that a relay is sending.
     pub due: u64,
@@ -47,6 +50,8 @@ pub struct Backlog {
     pub oldest_due: Option<Duration>,
     /// The age of the oldest event that has failed or backed off, and will be tried again.
     pub oldest_refused: Option<Duration>,
+    /// This is true if a sample has left events out, so each count and each age is only a lower bound.
+    pub(crate) more: bool,
 }
 
 /// A running relay without a backlog sends a due event within `POLLS` poll intervals or within `DUE_MIN`, whichever is
@@ -60,14 +65,6 @@ impl Backlog {
     pub fn is_left_lying(&self, interval: Duration) -> bool {
         self.oldest_due.is_some_and(|oldest| oldest > interval.saturating_mul(POLLS).max(DUE_MIN))
     }
-}
-
-/// A [`Backlog`] that may have been measured on only a part of the unfinished events.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct BacklogSample {
-    pub(crate) backlog: Backlog,
-    /// This is true if some events were not read, so each count and each age is only a lower bound.
-    pub(crate) more: bool,
 }
 
 /// A sample reads at most this many of the oldest unfinished events, and as many of the newest.
@@ -92,6 +89,7 @@ pub(crate) struct Wait {
 
 /// The version of the PostgreSQL server, and whether it accepts writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ServerInfo {
     /// The server's version, such as `15.18`.
     pub version: String,
@@ -126,11 +124,11 @@ pub(super) fn unfinished(outbox: &mut Outbox) -> Result<Unfinished> {
 }
 
 /// Measures the backlog. Of a large backlog, only the oldest and the newest `SAMPLE_END_ROWS` events are read.
-pub(crate) fn sample_backlog(outbox: &mut Outbox) -> Result<BacklogSample> {
+pub(crate) fn sample_backlog(outbox: &mut Outbox) -> Result<Backlog> {
     read_backlog(outbox, Some(SAMPLE_END_ROWS))
 }
 
-pub(super) fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<BacklogSample> {
+pub(super) fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<Backlog> {
     let query = |by_key: bool| {
         Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key, rows_max])
             .after(sql::status::NO_WORKERS)
@@ -140,7 +138,6 @@ pub(super) fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result
     let groups = query(true).attempt(outbox)?.or_else(|_| query(false).rows(outbox))?;
 
     let mut backlog = Backlog::default();
-    let mut more = false;
     let mut oldest_head = None;
     for group in groups {
         let events = group.count("events")?;
@@ -157,7 +154,7 @@ pub(super) fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result
             }
         }
         backlog.oldest_refused = backlog.oldest_refused.max(group.duration("refused_age")?);
-        more = group.get("more")?;
+        backlog.more = group.get("more")?;
     }
 
     if let Some((mut age, head)) = oldest_head.filter(|(age, _)| Some(*age) > backlog.oldest_due) {
@@ -170,7 +167,7 @@ pub(super) fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result
         }
         backlog.oldest_due = backlog.oldest_due.max(Some(age));
     }
-    Ok(BacklogSample { backlog, more })
+    Ok(backlog)
 }
 
 /// Returns the longest time for which the first event of a key has been due, not counting the time for which its key

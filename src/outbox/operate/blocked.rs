@@ -21,6 +21,7 @@ pub(crate) const DEPTH_MAX: u64 = 1_000;
 
 /// The ordering keys that are blocked, because their first event is DEAD, backing off or scheduled.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct BlockedKeys {
     /// The number of blocked keys that were found within the search's limit of 5,000 keys.
     pub count: u64,
@@ -33,6 +34,7 @@ pub struct BlockedKeys {
 
 /// A blocked key, and the event that blocks it.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct BlockedKey {
     /// The ordering key.
     pub key: String,

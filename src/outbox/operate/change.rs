@@ -9,9 +9,7 @@ use super::filter::{Filter, Status};
 use super::list::Listed;
 use super::published::id_range;
 use super::query::if_denied;
-use super::walk::FilterCursor;
 use crate::error::{Error, Result};
-use crate::event::Reason;
 use crate::outbox::Outbox;
 pub(super) use left::NamedLeft;
 
@@ -96,6 +94,7 @@ pub struct Purge {
 
 /// The result of a retry, skip or purge. After a dry run, it describes the changes that would be made.
 #[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
 pub struct Changes {
     /// The number of events that match the filter and that the command applies to.
     pub matched: u64,
@@ -113,47 +112,6 @@ pub struct Changes {
     /// The id of the last row that was examined, if the command stopped early: it reached its limit, or the caller's
     /// callback returned false. This is `None` if the command ran to its end.
     pub stopped_at: Option<i64>,
-}
-
-impl Changes {
-    /// Returns the number of matching events that were not changed because a relay is sending them, or another
-    /// session has just changed them. It includes the events that a skip has left because it could not skip a later
-    /// one of their key. The number has no meaning after a dry run.
-    pub fn being_sent(&self) -> u64 {
-        self.matched.saturating_sub(self.changed).saturating_sub(self.overdue).saturating_sub(self.kept)
-    }
-}
-
-/// The arguments that [`Retry`], [`Skip`] and [`Purge`] lack, because those structs must not gain a field.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ChangeScope {
-    /// The event's last attempt must have failed for this reason.
-    pub(crate) cause: Option<Reason>,
-    /// The database's time at the command's start, in seconds since 1970. All ages count back from it.
-    pub(crate) began: f64,
-    /// The command takes no row with a higher id than this.
-    pub(crate) last: i64,
-}
-
-impl ChangeScope {
-    /// Returns the scope of a command that begins now, and so leaves the events that are written while it runs.
-    /// `grant` is the remedy for a missing privilege, if the command needs other privileges than a relay has.
-    pub(crate) fn begin(outbox: &mut Outbox, filter: &Filter, grant: Option<&str>) -> Result<Self> {
-        let began = outbox.now()?;
-        // Named events need no bound, and under row security the search for one may read all other tenants' rows.
-        if !filter.events.is_empty() {
-            return Ok(Self { cause: None, began, last: i64::MAX });
-        }
-        let ids = id_range(outbox).map_err(|error| if_denied(error, grant))?;
-        let last = ids.map_or(i64::MIN, |ids| *ids.end());
-        Ok(Self { cause: None, began, last })
-    }
-}
-
-/// A command's [`Changes`], together with the results that this released struct lacks.
-#[derive(Default)]
-pub(crate) struct ChangeReport {
-    pub(crate) changes: Changes,
     /// The number of kept rows on which the change failed with an error.
     pub(crate) rejected: u64,
     /// The error for the first of those rows.
@@ -169,25 +127,58 @@ pub(crate) struct ChangeReport {
     /// The first few matching rows that the command has left.
     pub(crate) unchanged_rows: Vec<i64>,
     /// The rows that were changed, or that a dry run would change. They are recorded only if the filter names events.
-    pub(super) changed_rows: BTreeSet<i64>,
-    /// The search, if the command's limit has ended it.
-    pub(super) rest: Option<FilterCursor>,
+    pub(crate) changed_rows: BTreeSet<i64>,
+    /// This is true if more events match than the limit has allowed, and [`ChangeScope::looks_past_limit`] is set.
+    pub(crate) is_cut_short: bool,
 }
 
-impl ChangeReport {
+impl Changes {
+    /// Returns the number of matching events that were not changed because a relay is sending them, or another
+    /// session has just changed them. It includes the events that a skip has left because it could not skip a later
+    /// one of their key. The number has no meaning after a dry run.
+    pub fn being_sent(&self) -> u64 {
+        self.matched.saturating_sub(self.changed).saturating_sub(self.overdue).saturating_sub(self.kept)
+    }
+
     /// Returns the number of events on which the table has rejected or ignored the change.
     pub(crate) fn kept_by_table(&self) -> u64 {
-        self.changes.kept - self.erased
+        self.kept - self.erased
     }
 
     /// Returns the number of matching events that the command tries to change.
     pub(crate) fn tried(&self) -> u64 {
-        self.changes.matched.saturating_sub(self.changes.overdue + self.erased)
+        self.matched.saturating_sub(self.overdue + self.erased)
     }
 
     pub(super) fn add_unchanged(&mut self, rows: &[i64]) {
         self.unchanged_rows.extend(rows);
         self.unchanged_rows.sort_unstable();
         self.unchanged_rows.truncate(EXAMPLES);
+    }
+}
+
+/// The bounds of one retry, skip or purge.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ChangeScope {
+    /// The database's time at the command's start, in seconds since 1970. All ages count back from it.
+    pub(crate) began: f64,
+    /// The command takes no row with a higher id than this.
+    pub(crate) last: i64,
+    /// If this is true, a command that reaches its limit searches on for one more match.
+    pub(crate) looks_past_limit: bool,
+}
+
+impl ChangeScope {
+    /// Returns the scope of a command that begins now, and so leaves the events that are written while it runs.
+    /// `grant` is the remedy for a missing privilege, if the command needs other privileges than a relay has.
+    pub(crate) fn begin(outbox: &mut Outbox, filter: &Filter, grant: Option<&str>) -> Result<Self> {
+        let began = outbox.now()?;
+        // Named events need no bound, and under row security the search for one may read all other tenants' rows.
+        if !filter.events.is_empty() {
+            return Ok(Self { began, last: i64::MAX, looks_past_limit: false });
+        }
+        let ids = id_range(outbox).map_err(|error| if_denied(error, grant))?;
+        let last = ids.map_or(i64::MIN, |ids| *ids.end());
+        Ok(Self { began, last, looks_past_limit: false })
     }
 }

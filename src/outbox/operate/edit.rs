@@ -5,11 +5,11 @@ mod unskipped;
 
 use std::collections::HashSet;
 
-use super::change::{ChangeReport, Changes, EXAMPLES};
+use super::change::{ChangeScope, Changes, EXAMPLES};
 use super::filter::{Reference, Status};
 use super::list::listed;
 use super::query::{Fields, Query, if_denied};
-use super::walk::{FilterCursor, Match, Selection};
+use super::walk::{FilterCursor, Match, Note, Selection};
 use crate::error::{Error, Result};
 use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;
@@ -34,7 +34,9 @@ pub(super) struct Edit<'a> {
     pub(super) selection: Selection,
     pub(super) dry_run: bool,
     pub(super) should_continue: ShouldContinue<'a>,
-    pub(super) report: ChangeReport,
+    pub(super) changes: Changes,
+    /// The search, if the command's limit has ended it.
+    pub(super) rest: Option<FilterCursor>,
 }
 
 /// The result of the statement for one batch.
@@ -76,31 +78,46 @@ impl Edit<'_> {
     ) -> Result<()> {
         while let Some(matches) = cursor.next_matches(self.outbox)? {
             self.add_examples(&matches)?;
-            let rejected_before = self.report.rejected;
+            let rejected_before = self.changes.rejected;
             change(self, &matches)?;
             if self.is_stopped() {
                 break;
             }
             // A rejected row does not count towards the limit, or the same rows could use up the limit of every run. A
             // row that a trigger has ignored does count, because the trigger may have made another change instead.
-            cursor.left = cursor.left.saturating_add(self.report.rejected - rejected_before);
-            let should_continue = (self.should_continue)(&self.report.changes);
+            cursor.left = cursor.left.saturating_add(self.changes.rejected - rejected_before);
+            let should_continue = (self.should_continue)(&self.changes);
             if (!should_continue && !cursor.is_done()) || cursor.left == 0 {
-                self.report.changes.stopped_at = cursor.after;
-                self.report.rest = (cursor.left == 0).then_some(cursor);
+                self.changes.stopped_at = cursor.after;
+                self.rest = (cursor.left == 0).then_some(cursor);
                 break;
             }
         }
         Ok(())
     }
 
+    /// Ends the command, and returns its changes. A look past the limit ends at the first further match, or each run of
+    /// a loop would read all that remain.
+    pub(super) fn finish(mut self, scope: ChangeScope) -> Result<Changes> {
+        if let Some(mut rest) = self.rest.filter(|_| scope.looks_past_limit) {
+            rest.left = 1;
+            while let Some(matches) = rest.next_matches(self.outbox)? {
+                if matches.iter().any(|found| found.note != Some(Note::Scheduled)) {
+                    self.changes.is_cut_short = true;
+                    break;
+                }
+            }
+        }
+        Ok(self.changes)
+    }
+
     pub(super) fn is_stopped(&self) -> bool {
-        self.report.changes.stopped_at.is_some()
+        self.changes.stopped_at.is_some()
     }
 
     /// Keeps the affected events with the lowest ids as examples, in whichever order the pages come.
     fn add_examples(&mut self, matches: &[Match]) -> Result<()> {
-        let examples = &mut self.report.changes.examples;
+        let examples = &mut self.changes.examples;
         let mut ids: Vec<_> = matches.iter().filter(|row| !row.is_left()).map(|row| row.id).collect();
         ids.retain(|id| examples.get(EXAMPLES - 1).is_none_or(|last| *id < last.id));
         ids.retain(|id| examples.iter().all(|event| event.id != *id));
@@ -117,7 +134,7 @@ impl Edit<'_> {
     /// changes so far.
     pub(super) fn change(&mut self, rows: &[i64], extra: impl Fn(&Changes) -> Values<'static>) -> Result<()> {
         self.bisect(rows, |edit, part| {
-            let extra = extra(&edit.report.changes);
+            let extra = extra(&edit.changes);
             let answer = edit.apply(part, &extra, |query| query)?;
             Ok(answer.map(|applied| edit.record(part, applied)).err())
         })
@@ -156,7 +173,7 @@ impl Edit<'_> {
 
             let unexpected = without(&required, &applied.changed);
             if unexpected.is_empty() {
-                self.report.blocking += (part.len() - rows.len()) as u64;
+                self.changes.blocking += (part.len() - rows.len()) as u64;
                 self.record(part, applied);
                 return Ok(None);
             }
@@ -171,7 +188,7 @@ impl Edit<'_> {
         rows: &[i64],
         mut attempt: impl FnMut(&mut Self, &[i64]) -> Result<Option<Error>>,
     ) -> Result<()> {
-        self.report.changes.matched += rows.len() as u64;
+        self.changes.matched += rows.len() as u64;
         if self.dry_run {
             self.record_named(rows);
             return Ok(());
@@ -181,10 +198,10 @@ impl Edit<'_> {
         while let Some(part) = parts.next() {
             let Some(error) = attempt(self, part)? else { continue };
             let Some(&row) = parts.split(part) else { continue };
-            self.report.add_unchanged(part);
-            self.report.why_kept.get_or_insert(error.after(&format!("row {row} was left unchanged")));
-            self.report.rejected += 1;
-            let changes = &mut self.report.changes;
+            self.changes.add_unchanged(part);
+            self.changes.why_kept.get_or_insert(error.after(&format!("row {row} was left unchanged")));
+            self.changes.rejected += 1;
+            let changes = &mut self.changes;
             changes.kept += 1;
             // The caller may stop after each kept row, because bisecting a page full of such rows takes seconds, and a
             // relay must not wait that long.
@@ -219,15 +236,15 @@ impl Edit<'_> {
 
     /// Counts what a committed statement has done to `rows`.
     fn record(&mut self, rows: &[i64], Applied { locked, changed }: Applied) {
-        self.report.changes.changed += changed.len() as u64;
-        self.report.changes.kept += locked.saturating_sub(changed.len() as u64);
-        self.report.add_unchanged(&without(rows, &changed));
+        self.changes.changed += changed.len() as u64;
+        self.changes.kept += locked.saturating_sub(changed.len() as u64);
+        self.changes.add_unchanged(&without(rows, &changed));
         self.record_named(&changed);
     }
 
     fn record_named(&mut self, changed: &[i64]) {
         if !self.selection.filter.events.is_empty() {
-            self.report.changed_rows.extend(changed);
+            self.changes.changed_rows.extend(changed);
         }
     }
 

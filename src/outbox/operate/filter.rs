@@ -130,8 +130,7 @@ impl PageIndex {
 pub struct Filter {
     /// The event must be one of these. An empty list allows any event.
     pub events: Vec<Reference>,
-    /// The event's type must match one of these patterns. An empty list allows any type. Make a pattern with
-    /// `outboxd::route::Pattern::parse("order.*")`, in which `*` matches any characters.
+    /// The event's type must match one of these patterns. An empty list allows any type.
     pub event_types: Vec<Pattern>,
     /// The event must have this ordering key.
     pub ordering_key: Option<String>,
@@ -147,6 +146,8 @@ pub struct Filter {
     pub published_since: Option<When>,
     /// The event must have been published at or before this time.
     pub published_until: Option<When>,
+    /// The event's last attempt must have failed for this reason.
+    pub cause: Option<Reason>,
     /// The event's `last_error` must contain this text, ignoring the case of ASCII letters. If the text is the name of
     /// a [`Reason`], such as `unroutable`, the events that failed for that reason match too. A name is also searched as
     /// a text, but with its case, so `route` matches an unroutable event whose error says "route the type to an
@@ -185,9 +186,9 @@ impl Filter {
         (!self.statuses.is_empty()).then(|| self.statuses.iter().map(|status| status.name()).collect())
     }
 
-    /// Returns the filter and `cause` as parameters of `sql::operate::PAGE`. `rows` are the row ids that `self.events`
+    /// Returns the filter as parameters of `sql::operate::PAGE`. `rows` are the row ids that `self.events`
     /// refers to, and `now` is the database's time in seconds since 1970.
-    pub(super) fn parameters(&self, cause: Option<Reason>, rows: Vec<i64>, now: f64) -> Values<'static> {
+    pub(super) fn parameters(&self, rows: Vec<i64>, now: f64) -> Values<'static> {
         let patterns: Vec<String> = self.event_types.iter().map(like).collect();
         values![
             ids = (!self.events.is_empty()).then_some(rows),
@@ -201,7 +202,7 @@ impl Filter {
             published_until = self.published_until.map(|when| when.epoch(now)),
             error = self.error.clone(),
             error_reason = self.error.as_deref().and_then(reason_named).map(|reason| reason.as_str()),
-            cause = cause.map(Reason::as_str),
+            cause = self.cause.map(Reason::as_str),
             unconfirmed = UNCONFIRMED,
             retried = RETRIED,
             resent = RESENT,

@@ -7,7 +7,6 @@ use super::filter::Filter;
 use super::query::{Fields, Query, read_rows};
 use super::walk::{FilterCursor, Selection};
 use crate::error::Result;
-use crate::event::Reason;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, render, values};
 
@@ -36,6 +35,7 @@ pub struct List {
 
 /// One event in a [`Listing`]. In its texts, U+FFFD marks a value or bytes that cannot be read.
 #[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
 pub struct Listed {
     /// The row id.
     pub id: i64,
@@ -63,6 +63,7 @@ pub struct Listed {
 
 /// The result of [`Outbox::list`].
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct Listing {
     /// The matching events, in the requested order.
     pub events: Vec<Listed>,
@@ -71,12 +72,11 @@ pub struct Listing {
     pub next_after: Option<i64>,
 }
 
-pub(super) fn list(outbox: &mut Outbox, list: &List, cause: Option<Reason>) -> Result<Listing> {
+pub(super) fn list(outbox: &mut Outbox, list: &List) -> Result<Listing> {
     let List { filter, limit, newest, after } = list.clone();
     let selection = Selection {
         what: "listing events",
         filter,
-        cause,
         after,
         limit: Some(limit),
         newest,

@@ -40,11 +40,11 @@ pub use standing::{Moment, Standing};
 pub(super) use snapshots::read_holders;
 pub(crate) use {
     blocked::{DEPTH_MAX, KEYS_MAX, with_new_causes},
-    change::{ChangeReport, ChangeScope, PURGEABLE, RETRYABLE, SKIPPABLE},
+    change::{ChangeScope, PURGEABLE, RETRYABLE, SKIPPABLE},
     edit::ShouldContinue,
     list::listed,
     purge::{PURGE_GRANT, purge, purge_by_retention},
     retry::retry,
     skip::skip,
-    snapshots::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, SnapshotHolder},
+    snapshots::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS},
 };

@@ -10,6 +10,7 @@ use super::walk::{FilterCursor, Selection};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Event;
+use crate::event::Reason;
 use crate::event::Row;
 use crate::event::last_error::UNREADABLE;
 use crate::outbox::Outbox;
@@ -115,9 +116,14 @@ impl Filter {
         let published = [self.published_since, self.published_until].map(|bound| bound.map(to_seconds));
         let conditions =
             serde_json::json!([events, types, [&self.ordering_key, &self.error], ages, published]);
+        // A filter without a cause must keep the hash that stored checkpoints have.
+        let cause = self.cause.map_or("", Reason::as_str);
 
         // The hash is FNV-1a, because the standard library's hash may change between Rust versions.
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-        format!("{:016x}", conditions.to_string().bytes().chain(extra).fold(0xcbf2_9ce4_8422_2325, step))
+        format!(
+            "{:016x}",
+            format!("{conditions}{cause}").bytes().chain(extra).fold(0xcbf2_9ce4_8422_2325, step)
+        )
     }
 }

@@ -1,6 +1,6 @@
 //! Deletes old events, the lowest ids first.
 
-use super::change::{ChangeReport, ChangeScope, PURGEABLE, Purge};
+use super::change::{ChangeScope, Changes, PURGEABLE, Purge};
 use super::edit::{Action, Edit, ShouldContinue};
 use super::filter::Status;
 use super::walk::{FilterCursor, Selection, ids_with};
@@ -16,7 +16,7 @@ pub(crate) fn purge(
     purge: &Purge,
     scope: ChangeScope,
     should_continue: ShouldContinue<'_>,
-) -> Result<ChangeReport> {
+) -> Result<Changes> {
     delete(outbox, purge, "{finished_before}", scope, should_continue)
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn purge_by_retention(
     purge: &Purge,
     scope: ChangeScope,
     should_continue: ShouldContinue<'_>,
-) -> Result<ChangeReport> {
+) -> Result<Changes> {
     delete(outbox, purge, "{past_retention}", scope, should_continue)
 }
 
@@ -38,14 +38,13 @@ fn delete(
     is_old: &'static str,
     scope: ChangeScope,
     should_continue: ShouldContinue<'_>,
-) -> Result<ChangeReport> {
-    let report = ChangeReport::default();
+) -> Result<Changes> {
+    let changes = Changes::default();
     let usual = [Status::Published, Status::Expired, Status::Skipped];
-    let Some(filter) = purge.filter.within(&PURGEABLE, &usual) else { return Ok(report) };
+    let Some(filter) = purge.filter.within(&PURGEABLE, &usual) else { return Ok(changes) };
     let selection = Selection {
         what: "purging events",
         filter,
-        cause: scope.cause,
         after: purge.after,
         last: Some(scope.last),
         limit: purge.limit,
@@ -55,9 +54,16 @@ fn delete(
         ..Selection::default()
     };
     let cursor = FilterCursor::open(outbox, selection.clone(), scope.began)?;
-    let mut edit =
-        Edit { outbox, action: Action::Purge, selection, dry_run: purge.dry_run, should_continue, report };
+    let mut edit = Edit {
+        outbox,
+        action: Action::Purge,
+        selection,
+        dry_run: purge.dry_run,
+        should_continue,
+        changes,
+        rest: None,
+    };
     edit.check(&values![], Some(PURGE_GRANT))?;
     edit.walk(cursor, |edit, matches| edit.change(&ids_with(None, matches), |_| values![]))?;
-    Ok(edit.report)
+    edit.finish(scope)
 }

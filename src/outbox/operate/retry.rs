@@ -2,7 +2,7 @@
 
 mod erased;
 
-use super::change::{ChangeReport, ChangeScope, Deadline, RETRYABLE, Retry};
+use super::change::{ChangeScope, Changes, Deadline, RETRYABLE, Retry};
 use super::edit::{Action, Edit, ShouldContinue};
 use super::filter::{Filter, Status};
 use super::list::Listed;
@@ -34,33 +34,40 @@ pub(crate) fn retry(
     retry: &Retry,
     scope: ChangeScope,
     should_continue: ShouldContinue<'_>,
-) -> Result<ChangeReport> {
-    let report = ChangeReport::default();
-    let Some(selection) = selection(retry, scope) else { return Ok(report) };
+) -> Result<Changes> {
+    let changes = Changes::default();
+    let Some(selection) = selection(retry, scope) else { return Ok(changes) };
     let cursor = FilterCursor::open(outbox, selection.clone(), scope.began)?;
-    let mut edit =
-        Edit { outbox, action: Action::Retry, selection, dry_run: retry.dry_run, should_continue, report };
+    let mut edit = Edit {
+        outbox,
+        action: Action::Retry,
+        selection,
+        dry_run: retry.dry_run,
+        should_continue,
+        changes,
+        rest: None,
+    };
     let at_once = values![first_due = None::<f64>];
     edit.check(&at_once, Some(GRANT))?;
 
     let mut next_due = scope.began;
     edit.walk(cursor, |edit, matches| {
         let overdue = ids_with(Some(Note::Overdue), matches);
-        edit.report.changes.matched += overdue.len() as u64;
-        edit.report.changes.overdue += overdue.len() as u64;
-        edit.report.add_unchanged(&overdue);
+        edit.changes.matched += overdue.len() as u64;
+        edit.changes.overdue += overdue.len() as u64;
+        edit.changes.add_unchanged(&overdue);
 
         let erased = ids_with(Some(Note::Erased), matches);
-        edit.report.changes.matched += erased.len() as u64;
-        edit.report.changes.kept += erased.len() as u64;
-        edit.report.erased += erased.len() as u64;
-        edit.report.add_unchanged(&erased);
+        edit.changes.matched += erased.len() as u64;
+        edit.changes.kept += erased.len() as u64;
+        edit.changes.erased += erased.len() as u64;
+        edit.changes.add_unchanged(&erased);
 
         let scheduled = ids_with(Some(Note::Scheduled), matches);
-        edit.report.scheduled += scheduled.len() as u64;
+        edit.changes.scheduled += scheduled.len() as u64;
         // A retry with a rate may be the repetition of the one that has scheduled these events.
         if retry.rate.is_none() {
-            edit.report.add_unchanged(&scheduled);
+            edit.changes.add_unchanged(&scheduled);
         }
 
         let rows = ids_with(None, matches);
@@ -69,7 +76,7 @@ pub(crate) fn retry(
             _ => edit.change(&rows, |_| at_once.clone()),
         }
     })?;
-    Ok(edit.report)
+    edit.finish(scope)
 }
 
 /// Retries `rows` so that `rate` of them become due each second. `next_due` is the earliest due time that the rate
@@ -86,13 +93,13 @@ fn spread(
     if deadline == Deadline::Keep {
         let query =
             Query::new(WHAT, sql::operate::DUE_TOO_LATE, values![ids = rows.to_vec(), first_due, rate]);
-        edit.report.due_too_late += query.row(edit.outbox)?.count("events")?;
+        edit.changes.due_too_late += query.row(edit.outbox)?.count("events")?;
     }
 
     let due_after = |events: u64| first_due + events as f64 / rate;
-    let before = edit.report.changes.changed;
+    let before = edit.changes.changed;
     edit.change(rows, |so_far| values![first_due = due_after(so_far.changed - before)])?;
-    let retried = if edit.dry_run { rows.len() as u64 } else { edit.report.changes.changed - before };
+    let retried = if edit.dry_run { rows.len() as u64 } else { edit.changes.changed - before };
     *next_due = due_after(retried);
     Ok(())
 }
@@ -112,7 +119,6 @@ fn selection(retry: &Retry, scope: ChangeScope) -> Option<Selection> {
     Some(Selection {
         what: WHAT,
         filter: retry.filter.within(&RETRYABLE, usual)?,
-        cause: scope.cause,
         // A repeated retry must report the events that an earlier rate still delays.
         finds_retried: true,
         finds_erased: true,

@@ -31,6 +31,7 @@ pub struct Show {
 
 /// All details of one event, as [`Outbox::show`] returns them.
 #[derive(Clone, PartialEq)]
+#[non_exhaustive]
 pub struct Shown {
     /// The fields that [`Outbox::list`] also returns.
     pub listed: Listed,

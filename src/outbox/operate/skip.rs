@@ -5,7 +5,7 @@
 //! ones. Neither a running relay nor the death of this process can then leave a gap in a key, and no relay has to
 //! pause.
 
-use super::change::{ChangeReport, ChangeScope, SKIPPABLE, Skip};
+use super::change::{ChangeScope, Changes, SKIPPABLE, Skip};
 use super::edit::{Action, Edit, ShouldContinue, Unskipped};
 use super::filter::{Filter, Reference, Status};
 use super::list::Listed;
@@ -28,14 +28,13 @@ pub(crate) fn skip(
     skip: &Skip,
     scope: ChangeScope,
     should_continue: ShouldContinue<'_>,
-) -> Result<ChangeReport> {
-    let report = ChangeReport::default();
-    let Some(filter) = filter_of(outbox, skip)? else { return Ok(report) };
+) -> Result<Changes> {
+    let changes = Changes::default();
+    let Some(filter) = filter_of(outbox, skip)? else { return Ok(changes) };
     let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
     let selection = Selection {
         what: "skipping events",
         filter,
-        cause: scope.cause,
         last: Some(scope.last),
         limit: skip.limit,
         note: (!skip.dry_run).then_some("{skip_note}"),
@@ -43,12 +42,19 @@ pub(crate) fn skip(
         ..Selection::default()
     };
     let oldest = FilterCursor::open(outbox, selection.clone(), scope.began)?;
-    let mut edit =
-        Edit { outbox, action: Action::Skip, selection, dry_run: skip.dry_run, should_continue, report };
+    let mut edit = Edit {
+        outbox,
+        action: Action::Skip,
+        selection,
+        dry_run: skip.dry_run,
+        should_continue,
+        changes,
+        rest: None,
+    };
     edit.check(&values![], None)?;
     if skip.dry_run {
         edit.walk(oldest, |edit, matches| edit.change(&ids_with(None, matches), |_| values![]))?;
-        return Ok(edit.report);
+        return edit.finish(scope);
     }
 
     let mut ordered = Ordered::default();
@@ -56,12 +62,12 @@ pub(crate) fn skip(
         ordered.add(matches);
         edit.change(&ids_with(None, matches), |_| values![])
     })?;
-    let selected = edit.report.changes.matched + ordered.count - edit.report.rejected;
+    let selected = edit.changes.matched + ordered.count - edit.changes.rejected;
     let is_interrupted = edit.is_stopped() && Some(selected) != skip.limit;
     if !is_interrupted {
         ordered.skip(&mut edit, scope.began)?;
     }
-    Ok(edit.report)
+    edit.finish(scope)
 }
 
 /// The selected events of ordering keys, which the first pass leaves to the second.
@@ -96,18 +102,18 @@ impl Ordered {
             ..edit.selection.clone()
         };
         let cursor = FilterCursor::open(edit.outbox, selection, began)?;
-        let end_of_limit = edit.report.changes.stopped_at.take();
-        let rest = edit.report.rest.take();
-        let selected = edit.report.changes.matched + self.count;
+        let end_of_limit = edit.changes.stopped_at.take();
+        let rest = edit.rest.take();
+        let selected = edit.changes.matched + self.count;
         let mut unskipped = Unskipped::default();
         edit.walk(cursor, |edit, matches| {
             edit.skip_without_gaps(&ids_with(Some(Note::Ordered), matches), &mut unskipped)
         })?;
-        edit.report.rest = rest;
+        edit.rest = rest;
 
-        let is_interrupted = edit.is_stopped() && edit.report.changes.matched < selected;
+        let is_interrupted = edit.is_stopped() && edit.changes.matched < selected;
         if !is_interrupted {
-            let changes = &mut edit.report.changes;
+            let changes = &mut edit.changes;
             // An event that was sent since the first pass counts as left.
             changes.matched = changes.matched.max(selected);
             changes.stopped_at = end_of_limit;

@@ -14,6 +14,7 @@ use crate::outbox::sql::{self, ClientExt, bigint, from_row, seconds, values};
 
 /// A session, standby, prepared transaction or replication slot that keeps vacuum from removing dead rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct OldSnapshot {
     /// The kind of the snapshot's holder: `session`, `standby`, `prepared transaction` or `replication slot`.
     pub kind: String,
@@ -28,51 +29,16 @@ pub struct OldSnapshot {
     pub transactions: u64,
     /// The session's state, such as `idle in transaction`, or `None` if the server does not show it to this role.
     pub state: Option<String>,
-}
-
-/// An old snapshot, with flags that say how certain it is that the snapshot holds up vacuum.
-pub(crate) struct SnapshotHolder {
-    pub(crate) snapshot: OldSnapshot,
     /// This is false for a session whose start time is hidden from the role and that has no old transaction id. Such a
     /// session may have only just begun.
-    pub(crate) is_certain: bool,
+    pub is_certain: bool,
     /// This is false if the snapshot may be old only because another transaction is still open.
-    is_own: bool,
-}
-
-impl SnapshotHolder {
-    /// Returns the snapshots that the public API reports. A snapshot that may be old only because of another open
-    /// transaction is left out, because [`OldSnapshot`] has no field to mark it as possibly harmless.
-    pub(in crate::outbox) fn own(holders: Vec<Self>) -> Vec<OldSnapshot> {
-        holders.into_iter().filter(|holder| holder.is_own).map(|holder| holder.snapshot).collect()
-    }
-
-    pub(crate) fn finding(&self) -> Finding {
-        let Self { snapshot, is_certain, .. } = self;
-        if *is_certain {
-            return Finding::warning("snapshots", snapshot.to_string(), snapshot.steps());
-        }
-        let text = format!(
-            "{} is a possible cause of vacuum failing to remove dead rows: its snapshot is {} \
-             transactions old, but outboxd cannot see how long the session has held that snapshot",
-            snapshot.owner(),
-            snapshot.transactions
-        );
-        Finding::warning(
-            "snapshots",
-            text,
-            "grant pg_read_all_stats to the role, to see how long the snapshot has been held",
-        )
-    }
+    pub(crate) is_own: bool,
 }
 
 impl Outbox {
     /// Works like [`Outbox::old_snapshots`], but also returns the sessions that are only a possible cause.
-    pub(crate) fn snapshot_holders(
-        &mut self,
-        age: Duration,
-        transactions: u64,
-    ) -> Result<Vec<SnapshotHolder>> {
+    pub(crate) fn snapshot_holders(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
         self.in_transaction("looking for old snapshots", move |client| {
             read_holders(client, age, transactions)
         })
@@ -83,7 +49,7 @@ pub(in crate::outbox) fn read_holders(
     client: &mut Client,
     age: Duration,
     transactions: u64,
-) -> std::result::Result<Vec<SnapshotHolder>, postgres::Error> {
+) -> std::result::Result<Vec<OldSnapshot>, postgres::Error> {
     let least = values![seconds = seconds(age), transactions = bigint(transactions)];
     client.rows(sql::status::OLD_SNAPSHOTS, least)?.iter().map(holder).collect()
 }
@@ -110,6 +76,23 @@ impl OldSnapshot {
     /// Returns advice for the operator, with the SQL statement that releases the snapshot, if there is one.
     pub fn remedy(&self) -> String {
         self.steps().to_string()
+    }
+
+    pub(crate) fn finding(&self) -> Finding {
+        if self.is_certain {
+            return Finding::warning("snapshots", self.to_string(), self.steps());
+        }
+        let text = format!(
+            "{} is a possible cause of vacuum failing to remove dead rows: its snapshot is {} \
+             transactions old, but outboxd cannot see how long the session has held that snapshot",
+            self.owner(),
+            self.transactions
+        );
+        Finding::warning(
+            "snapshots",
+            text,
+            "grant pg_read_all_stats to the role, to see how long the snapshot has been held",
+        )
     }
 
     fn steps(&self) -> Remedy {
@@ -160,9 +143,10 @@ impl fmt::Display for OldSnapshot {
     }
 }
 
-fn holder(row: &Row) -> std::result::Result<SnapshotHolder, postgres::Error> {
+fn holder(row: &Row) -> std::result::Result<OldSnapshot, postgres::Error> {
     let age = age(row.try_get("seconds")?);
     let transactions = u64::try_from(row.try_get::<_, i64>("transactions")?).unwrap_or(0);
-    let snapshot = from_row!(row => OldSnapshot { kind, name, application, state; age, transactions });
-    Ok(from_row!(row => SnapshotHolder { is_certain, is_own; snapshot }))
+    Ok(
+        from_row!(row => OldSnapshot { kind, name, application, state, is_certain, is_own; age, transactions }),
+    )
 }

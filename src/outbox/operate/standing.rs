@@ -54,6 +54,7 @@ pub enum Standing {
 
 /// The future time at which an event becomes due.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Moment {
     /// The time in UTC.
     pub at: String,

@@ -4,7 +4,6 @@ use super::filter::{Filter, PageIndex};
 use super::named::rows_of;
 use super::query::Query;
 use crate::error::Result;
-use crate::event::Reason;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Values, bigint, render, values};
 
@@ -20,9 +19,6 @@ pub(super) struct Selection {
     /// The name of the operation in error messages, such as `listing events`.
     pub(super) what: &'static str,
     pub(super) filter: Filter,
-    /// The event's last attempt must have failed for this reason. The condition is not part of [`Filter`], because that
-    /// struct must not gain a field.
-    pub(super) cause: Option<Reason>,
     /// If this is true, an event that was just retried still matches by its earlier error.
     pub(super) finds_retried: bool,
     /// If this is true, `applies` and `note` may read the column `is_erased`.
@@ -104,7 +100,7 @@ impl FilterCursor {
     /// Starts a search. `now` is the database's time, in seconds since 1970.
     pub(super) fn open(outbox: &mut Outbox, selection: Selection, now: f64) -> Result<Self> {
         let rows = rows_of(outbox, &selection.filter.events)?.concat();
-        let filter = selection.filter.parameters(selection.cause, rows, now);
+        let filter = selection.filter.parameters(rows, now);
         let after = selection.after;
         let left = selection.limit.unwrap_or(u64::MAX);
         Ok(Self { selection, filter, page_rows: PAGE_ROWS, after, left, ..Self::default() })

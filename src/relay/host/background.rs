@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::error::{Result, Server};
@@ -18,9 +18,6 @@ use crate::relay::{Contact, Happening, Relay};
 
 /// Dropping a handle waits at most this long for the relay's thread, or for `grace` if that is shorter.
 const DROP_MAX: Duration = Duration::from_secs(2);
-
-/// A handle that is dropped unused within this time was probably not meant to be dropped.
-const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// Says how a background relay ended. No event is lost in any of these cases.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,11 +38,11 @@ pub enum Stopped {
 ///
 /// Keep the handle for as long as the relay should run. Dropping the handle stops the relay, and waits at most two
 /// seconds for it, or `grace` if that is shorter.
+#[must_use = "dropping the handle stops the relay"]
 pub struct RelayHandle {
     shared: Arc<Shared>,
     /// This is `None` after [`RelayHandle::stop`], so that the drop does not wait for the thread a second time.
     thread: Option<Thread>,
-    was_used: AtomicBool,
 }
 
 /// The settings are left out, because a route's headers may hold secrets.
@@ -75,7 +72,7 @@ impl Relay {
                 log::error!("the background relay panicked and has stopped: {reason}");
             },
         )?;
-        Ok(RelayHandle { shared, thread: Some(thread), was_used: AtomicBool::new(false) })
+        Ok(RelayHandle { shared, thread: Some(thread) })
     }
 }
 
@@ -106,7 +103,7 @@ impl RelayHandle {
     /// is not due yet. If another relay is sending an earlier event of the same ordering key, this relay keeps asking
     /// for that key for five seconds.
     pub fn nudge(&self) {
-        self.used().stop.nudge();
+        self.shared.stop.nudge();
     }
 
     /// Makes the relay poll now, and waits until every event that was due at the call has been tried, or for about
@@ -136,12 +133,12 @@ impl RelayHandle {
     /// waits for an unavailable server, but not after a rejected login. It also fails at once if the broker's
     /// connection is lost between sending an event and its confirm.
     pub fn flush(&self, limit: Duration) -> Result<()> {
-        flush(self.used(), limit)
+        flush(&self.shared, limit)
     }
 
     /// Returns the relay's current status. This never waits for a server.
     pub fn status(&self) -> Status {
-        self.used().progress().status.clone()
+        self.shared.progress().status.clone()
     }
 
     /// Stops the relay, and waits at most `limit` for it to end. The relay settles or releases its claimed events, and
@@ -162,26 +159,13 @@ impl RelayHandle {
             None => Stopped::LeftBehind,
         }
     }
-
-    /// Returns the shared state, and records that the application has kept the handle.
-    fn used(&self) -> &Shared {
-        self.was_used.store(true, Ordering::Relaxed);
-        &self.shared
-    }
 }
 
 impl Drop for RelayHandle {
     fn drop(&mut self) {
         let Some(thread) = &self.thread else { return };
         self.shared.stop.request();
-        if !self.was_used.load(Ordering::Relaxed) && self.shared.started.elapsed() < AT_ONCE {
-            log::warn!(
-                "the relay stops, because its RelayHandle was dropped right after the start; \
-                 if the relay was meant to go on, keep that handle"
-            );
-        } else {
-            log::info!("the relay stops, because its RelayHandle was dropped");
-        }
+        log::info!("the relay stops, because its RelayHandle was dropped");
         thread.ends_within(DROP_MAX.min(self.shared.settings.grace));
     }
 }

@@ -22,6 +22,7 @@ const CLAIMS_MAX: usize = 200;
 
 /// The result of a dry run: the first due events, and what the relay would do with each of them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct Preview {
     /// The first due events. The outbox's events come first, in id order, followed by the pending rows of any source
     /// tables.
@@ -30,10 +31,14 @@ pub struct Preview {
     pub more: bool,
     /// The total number of due events. This is `None` if `more` is false, or if the query that counts them failed.
     pub due: Option<u64>,
+    /// The sources that have no pending row, for example because the application's own poller has already sent them
+    /// all.
+    pub(crate) idle_sources: Vec<Source>,
 }
 
 /// One due event in a preview, and what the relay would do with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Previewed {
     /// The `id` of the event's row in the outbox table. This is 0 for a row that is still in a source table.
     pub id: i64,
@@ -87,15 +92,7 @@ impl Preview {
 /// # Errors
 /// Fails if the database cannot be reached, rejects the login or a statement, or has no outbox table.
 pub fn preview_with(settings: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
-    preview_each(settings, limit, |_, _| {}).map(|dry_run| (dry_run.preview, dry_run.findings))
-}
-
-pub(crate) struct DryRun {
-    pub(crate) preview: Preview,
-    pub(crate) findings: Vec<Finding>,
-    /// The sources that have no pending row, for example because the application's own poller has already sent them
-    /// all.
-    pub(crate) idle_sources: Vec<Source>,
+    preview_each(settings, limit, |_, _| {})
 }
 
 /// A message as a dry run may show it.
@@ -142,7 +139,7 @@ pub(crate) fn preview_each(
     config: &Settings,
     limit: usize,
     mut show: impl FnMut(&Previewed, Option<&ShownMessage>),
-) -> Result<DryRun> {
+) -> Result<(Preview, Vec<Finding>)> {
     let mut outbox = Outbox::with(config);
     let mut seen = Preview { more: true, ..Preview::default() };
     let mut after = START;
@@ -191,7 +188,7 @@ pub(crate) fn preview_each(
         seen.due = outbox.backlog().ok().zip(pending).map(|(backlog, pending)| backlog.due + pending);
     }
 
-    let idle_sources = config
+    seen.idle_sources = config
         .sources
         .iter()
         .zip(&surveys)
@@ -199,7 +196,7 @@ pub(crate) fn preview_each(
         .map(|(source, _)| source.clone())
         .collect();
     let findings = source::grouped(surveys.iter().flat_map(|survey| &survey.findings));
-    Ok(DryRun { preview: seen, findings, idle_sources })
+    Ok((seen, findings))
 }
 
 struct PreviewedRow {

@@ -13,6 +13,7 @@ use crate::relay::{Relay, Stop, Tick, Trouble, subject};
 
 /// The status of a background relay, for use in a health check.
 #[derive(Debug, Clone, Default)]
+#[non_exhaustive]
 pub struct Status {
     /// The outcomes of all ticks that the relay has completed since it started. The running tick is not included, so
     /// these counts can lag behind a flush.

@@ -8,7 +8,7 @@ use log::Level;
 use crate::clock::Throttle;
 use crate::error::Error;
 use crate::outbox::operate::purge_by_retention;
-use crate::outbox::{ChangeReport, ChangeScope, Changes, Filter, Outbox, Purge};
+use crate::outbox::{ChangeScope, Changes, Filter, Outbox, Purge};
 
 use crate::relay::Stop;
 use crate::relay::report::line::LogLine;
@@ -85,12 +85,12 @@ impl Retention {
             stop.requested()
         };
         let work = move |outbox: &mut Outbox| {
-            let scope = ChangeScope { cause: None, began: outbox.now()?, last: i64::MAX };
+            let scope = ChangeScope { began: outbox.now()?, last: i64::MAX, looks_past_limit: false };
             purge_by_retention(outbox, &purge, scope, &mut should_continue)
         };
         let Some(result) = outbox.lend_pool_and_wait(work, is_cancelled) else { return };
 
-        if let Ok(ChangeReport { why_kept: Some(why), .. }) = &result {
+        if let Ok(Changes { why_kept: Some(why), .. }) = &result {
             if !self.has_warned_of_kept {
                 LogLine::new(Level::Warn, "retention: some events cannot be deleted")
                     .with("error", why.to_string())
@@ -99,7 +99,7 @@ impl Retention {
             }
         }
         self.took += now.elapsed();
-        self.record(result.map(|report| report.changes), retention, now);
+        self.record(result, retention, now);
     }
 
     fn record(&mut self, result: Result<Changes, Error>, retention: Duration, now: Instant) {

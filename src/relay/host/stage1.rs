@@ -83,6 +83,7 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 ///
 /// Dropping the last handle ends stage 1, and waits at most a second for its thread.
 #[derive(Debug, Clone)]
+#[must_use = "dropping stage 1 stops its thread"]
 pub struct Stage1 {
     shared: Arc<Shared>,
 }

@@ -49,6 +49,7 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 /// [`Relay::run`](crate::relay::Relay::run) starts a `WakeUp` by itself when `listen` is set. Start your own if you
 /// call [`Relay::tick`](crate::relay::Relay::tick) in your own loop, and wait with [`Stop::wait_for_nudge`].
 #[derive(Debug)]
+#[must_use = "dropping the listener ends its session"]
 pub struct WakeUp {
     ended: Stop,
     thread: Thread,

@@ -3,12 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{ChangeReport, Changes};
+use super::Changes;
 use crate::error::{Error, Kind, Result};
 use crate::outbox::Outbox;
 use crate::outbox::operate::filter::Reference;
 use crate::outbox::operate::list::{Listed, listed};
-use crate::outbox::operate::walk::Note;
 
 /// The events that a command was given by id, and has not changed.
 #[derive(Default)]
@@ -20,7 +19,7 @@ pub(crate) struct NamedLeft {
     pub(crate) missing: Vec<Reference>,
 }
 
-impl ChangeReport {
+impl Changes {
     /// Reads the `named` rows that the command has not changed. They are read afterwards, so that an event which was
     /// sent while the command ran is reported as such.
     pub(crate) fn named_left(
@@ -37,37 +36,24 @@ impl ChangeReport {
         Ok(NamedLeft { done, undone, missing })
     }
 
-    /// Returns true if more events match than the command's limit has allowed. The search ends at the first of them, or
-    /// each run of a loop would read all that remain.
-    pub(crate) fn is_cut_short(&mut self, outbox: &mut Outbox) -> Result<bool> {
-        let Some(mut rest) = self.rest.take() else { return Ok(false) };
-        rest.left = 1;
-        while let Some(matches) = rest.next_matches(outbox)? {
-            if matches.iter().any(|found| found.note != Some(Note::Scheduled)) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     /// Returns true if the command has left a matching event, or will have it expire.
     pub(crate) fn is_incomplete(&self, dry_run: bool) -> bool {
-        let has_lost_events = !dry_run && self.changes.changed < self.changes.matched;
+        let has_lost_events = !dry_run && self.changed < self.matched;
         has_lost_events || !self.unchanged_rows.is_empty() || self.due_too_late > 0
     }
 
     /// Returns the changes of a retry or skip, or an error if it has left work. `verb` is `retried` or `skipped`.
     pub(in crate::outbox::operate) fn into_complete(self, verb: &str, named: &NamedLeft) -> Result<Changes> {
         if !self.is_incomplete(false) && named.undone.is_empty() && named.missing.is_empty() {
-            return Ok(self.changes);
+            return Ok(self);
         }
 
         let counts = [
-            (self.changes.being_sent().saturating_sub(self.blocking), "locked or changed by another session"),
+            (self.being_sent().saturating_sub(self.blocking), "locked or changed by another session"),
             (self.kept_by_table(), "kept by the table"),
             (self.erased, "erased"),
             (self.blocking, "before an event of their key that could not be skipped"),
-            (self.changes.overdue, "past their deadline"),
+            (self.overdue, "past their deadline"),
             (self.scheduled, "scheduled by an earlier retry"),
             (self.due_too_late, "due only after their deadline at this rate"),
         ];
@@ -80,8 +66,7 @@ impl ChangeReport {
             reasons.push(format!("the rows that were left include {:?}", self.unchanged_rows));
         }
 
-        let what =
-            format!("{verb} only {} of the selected events: {}", self.changes.changed, reasons.join("; "));
+        let what = format!("{verb} only {} of the selected events: {}", self.changed, reasons.join("; "));
         Err(Error::new(Kind::Unchanged, what))
     }
 }
