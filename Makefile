@@ -53,10 +53,11 @@ coverage: ## show which lines of src the quick tests run; SLOW=yes adds the slow
 	@$(CARGO) llvm-cov --version || { echo "run: cargo install --locked cargo-llvm-cov"; exit 1; }
 	@CARGO="$(CARGO)" bash tests/coverage.sh fast $(if $(SLOW),slow)
 
-lint: ## check format and lints, and build the documentation
+lint: ## check format and lints, also of the library without the program, and build the documentation
 	@sh tests/prerequisites.sh lint
 	$(CARGO) fmt --check
 	$(CLIPPY)
+	$(CARGO) clippy --locked --no-default-features --features tls -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps --locked
 
 poll-sql: prepare ## write the statements that a poll sends into docs/poll.sql
@@ -169,7 +170,7 @@ oldest: ## compile with the lowest version of every direct dependency, with and 
 	rm -rf target/oldest/copy
 	mkdir -p target/oldest/copy
 	cp -R src sql build.rs README.md target/oldest/copy
-	sed -e '/^\[dev-dependencies\]/,/^$$/d' -e '/^\[\[/,$$d' Cargo.toml >target/oldest/copy/Cargo.toml
+	sed -e '/^\[dev-dependencies\]/,/^$$/d' -e '/^\[\[example/,$$d' Cargo.toml >target/oldest/copy/Cargo.toml
 	cd target/oldest/copy && RUSTC_BOOTSTRAP=1 $(CARGO) generate-lockfile -Z direct-minimal-versions
 	cd target/oldest/copy && $(CARGO) check --locked --target-dir ../build
 	cd target/oldest/copy && $(CARGO) check --locked --target-dir ../build --no-default-features

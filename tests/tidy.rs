@@ -23,7 +23,20 @@ struct Source {
 fn each_client_library_is_used_only_in_its_own_modules() {
     let borders = [
         // The client checks the parameters of a database URL that we only pass on, so the parsed URL keeps its `Config`.
-        ("postgres::", &["config/url/database/", "outbox/", "source/", "audit/"][..]),
+        // An error keeps the server's report of a conflict as its source.
+        (
+            "postgres::",
+            &[
+                "lib.rs",
+                "error/mod.rs",
+                "config/url/database/",
+                "outbox/",
+                "append/",
+                "inbox.rs",
+                "source/",
+                "audit/",
+            ][..],
+        ),
         ("amiquip::", &["publisher/"]),
         ("mio::", &["publisher/"]),
         ("clap::", &["cli/"]),
@@ -49,7 +62,7 @@ fn pure_modules_use_no_io_and_no_clock() {
     let pure = [
         "confirm.rs",
         "event/",
-        "outbox/append/new_event.rs",
+        "append/new_event.rs",
         "route/",
         "config/",
         "message/",
@@ -83,28 +96,58 @@ fn pure_modules_use_no_io_and_no_clock() {
     assert_eq!(found, Vec::<String>::new());
 }
 
-/// The rule covers the top-level modules, and the folders within each folder. It ignores `pub use`, which only keeps a
-/// released path.
+/// Returns each import as the importing file and the imported path. A name that a folder's `mod.rs` or
+/// `lib.rs` has imported also counts for the place that it comes from.
+fn imports(sources: &[Source]) -> Vec<(&Source, String)> {
+    let all: BTreeMap<String, Vec<String>> = sources.iter().map(|it| (it.module(), it.paths())).collect();
+    let mut imports = Vec::new();
+    // Simulated time is not in the product.
+    for source in sources.iter().filter(|it| !["lib.rs", "simulated.rs"].contains(&&*it.path)) {
+        for path in source.paths() {
+            let (owner, name) = path.rsplit_once('/').unwrap_or(("", &path));
+            let is_in_lib = ["", "event", "outbox"].contains(&owner);
+            let of_owner = all.get(if is_in_lib { "lib" } else { owner }).into_iter().flatten();
+            let origin =
+                of_owner.filter(|it| !it.starts_with("lib/")).find(|it| it.ends_with(&format!("/{name}")));
+            imports.extend(origin.map(|origin| (source, origin.clone())));
+            imports.push((source, path));
+        }
+    }
+    imports
+}
+
+#[test]
+fn no_module_imports_from_a_higher_layer_of_the_manuals_table() {
+    let page = fs::read_to_string(root().join("docs/design.md")).unwrap();
+    let (_, layers) = page.split_once("| modules | job |\n|---|---|\n").unwrap();
+    let layers: Vec<&str> = layers.lines().map_while(|row| row.split('|').nth(1)).collect();
+    let layer_of = |path: &str| {
+        let module = path.split('/').next()?;
+        layers.iter().position(|modules| modules.contains(&format!("`{module}`")))
+    };
+    let sources = sources();
+    let mut upwards = Vec::new();
+    for (source, path) in imports(&sources).into_iter().filter(|(source, _)| source.path != "main.rs") {
+        let own = layer_of(&source.module()).unwrap_or_else(|| panic!("the table lacks {}", source.path));
+        if layer_of(&path).is_some_and(|layer| layer < own) {
+            upwards.push(format!("{} uses {path}", source.path));
+        }
+    }
+    assert_eq!(upwards, Vec::<String>::new());
+}
+
+/// The rule covers the top-level modules, and the folders within each folder.
 #[test]
 fn modules_have_no_import_cycles() {
     let sources = sources();
-    let all: BTreeMap<String, Vec<String>> = sources.iter().map(|it| (it.module(), it.paths(true))).collect();
-    let is_node =
-        |module: &str| !module.contains('/') || all.keys().any(|it| it.starts_with(&format!("{module}/")));
-    let mut imports = BTreeMap::new();
-    // Simulated time is not in the product.
-    for source in sources.iter().filter(|it| !["lib.rs", "simulated.rs"].contains(&&*it.path)) {
-        for path in source.paths(false) {
-            // A name that a folder's `mod.rs` has imported counts for the place that it comes from.
-            let (owner, name) = path.rsplit_once('/').unwrap_or(("", &path));
-            let origin = all.get(owner).into_iter().flatten().find(|it| it.ends_with(&format!("/{name}")));
-            for target in [&path].into_iter().chain(origin) {
-                let pair =
-                    siblings(&source.module(), target).filter(|(from, to)| is_node(from) && is_node(to));
-                imports.extend(pair.map(|pair| (pair, format!("{} uses {target}", source.path))));
-            }
-        }
-    }
+    let is_node = |module: &str| {
+        !module.contains('/') || sources.iter().any(|it| it.module().starts_with(&format!("{module}/")))
+    };
+    let between_nodes = |(source, path): (&Source, String)| {
+        let pair = siblings(&source.module(), &path).filter(|(from, to)| is_node(from) && is_node(to))?;
+        Some((pair, format!("{} uses {path}", source.path)))
+    };
+    let imports: BTreeMap<_, _> = imports(&sources).into_iter().filter_map(between_nodes).collect();
     let on_ring = |(from, to): &(String, String)| {
         let (mut reached, mut todo) = (BTreeSet::new(), vec![to]);
         while let Some(module) = todo.pop() {
@@ -319,7 +362,7 @@ fn the_source_scanner_separates_code_strings_and_comments() {
 fn the_source_scanner_finds_paths_in_use_groups_and_expressions() {
     let code = "use super::{b::{C, d as e}, f};\npub use crate::g::H;\nfn i() { crate::j::k(1) }".into();
     let source = Source { path: "x/a/mod.rs".into(), code, strings: Vec::new() };
-    assert_eq!(source.paths(false), ["x/b/C", "x/b/d", "x/f", "j/k"]);
+    assert_eq!(source.paths(), ["x/b/C", "x/b/d", "x/f", "g/H", "j/k"]);
     assert_eq!(siblings("x/a/y", "x/b/C"), Some(("x/a".into(), "x/b".into())));
     assert_eq!(siblings("x", "x/b/C"), None);
 }
@@ -331,7 +374,7 @@ impl Source {
     }
 
     /// Returns the paths that the file imports, or spells out from `crate` or `super`, such as `relay/host/Stage1`.
-    fn paths(&self, with_exports: bool) -> Vec<String> {
+    fn paths(&self) -> Vec<String> {
         let code = ["{", "}", ",", "::"]
             .iter()
             .fold(self.code.clone(), |code, it| code.replace(it, &format!(" {it} ")));
@@ -341,7 +384,6 @@ impl Source {
         let (mut rest, mut found) = (&words[..], Vec::new());
         while !rest.is_empty() {
             rest = match rest {
-                ["pub", "use", tree @ ..] if !with_exports => read_tree(tree, "", &mut Vec::new()),
                 ["use", tree @ ..] | tree @ ["crate" | "super", "::", ..] => {
                     read_tree(tree, &self.module(), &mut found)
                 }

@@ -10,12 +10,13 @@ use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result};
+use crate::inbox::{check_name, with_inbox_remedy};
+use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
-use crate::outbox::inbox::{check_name, with_inbox_remedy};
 use crate::outbox::operate::query::Fields;
 use crate::outbox::sql::{self, ClientExt, values};
-use crate::outbox::{Outbox, row_security};
+use crate::outbox::table::row_security;
 use crate::shell;
 
 const WHAT: &str = "reading event_inbox";
@@ -40,7 +41,7 @@ pub(super) struct InboxReader<'a> {
 impl<'a> InboxReader<'a> {
     pub(super) fn open(audit: &'a Audit, outbox: &mut Outbox) -> Result<Self> {
         check_name("consumer", &audit.consumer)?;
-        let database = audit.inbox.as_ref().unwrap_or(&outbox.database);
+        let database = audit.inbox.as_ref().unwrap_or(&outbox.config.database);
         let session = SessionOpener::default().open(database)?;
         let address = database.describe();
         let mut reader =

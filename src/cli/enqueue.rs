@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use super::exit::Exit;
 use super::flags::{duration_in, examples, settings, switch, valued};
 use super::print;
+use crate::append;
 use crate::config::read::Input;
 use crate::config::settings::part;
 use crate::config::{Database, Problems};
 use crate::event::NewEvent;
 use crate::message::parse_exactly;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
-use crate::outbox;
 use crate::route::RouteTable;
 use payload::PayloadInput;
 
@@ -130,7 +130,7 @@ pub(crate) fn enqueue(target: &EnqueueSettings, matches: &ArgMatches) -> Exit {
             return Exit::Usage;
         }
     };
-    match outbox::enqueue(&target.database, &event) {
+    match append::enqueue(&target.database, &event) {
         Ok(id) => {
             if let Some(warning) = warning {
                 log::warn!("the event is written, but {warning}");

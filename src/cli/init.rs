@@ -4,9 +4,11 @@ use super::exit::Exit;
 use super::print;
 use crate::config::{Database, Settings};
 use crate::inbox;
+use crate::outbox::inspect::Inspector;
 use crate::outbox::table::advice::Depth;
+use crate::outbox::table::advice::reread_findings;
 use crate::outbox::table::schema::{self, Caller};
-use crate::outbox::{self, Initialised, Inspector, Outbox};
+use crate::outbox::{self, Initialised, Outbox};
 
 /// Creates the outbox table, or adds its missing parts. `notify` also adds the trigger that wakes up listening relays.
 pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
@@ -22,7 +24,7 @@ pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
         Err(error) => return print::failure(&error),
     }
 
-    match Outbox::with(&settings).reread_findings(Depth::Full) {
+    match reread_findings(&mut Outbox::with(&settings), Depth::Full) {
         Ok(advice) => {
             for warning in advice {
                 log::warn!("{warning}");

@@ -14,6 +14,7 @@ use crate::error::{Result, item};
 use crate::message::Message;
 use crate::message::properties::{Properties, is_json};
 use crate::outbox::Outbox;
+use crate::outbox::table::advice;
 use crate::relay::{Plan, Preview, Previewed, Sample, ShownMessage, preview_each, sample};
 use crate::text;
 
@@ -43,7 +44,7 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, format: Format) ->
 
     let mut samples = Vec::new();
     if let Ok((preview, findings)) = &mut dry_run {
-        for finding in Outbox::with(config).findings().unwrap_or_default() {
+        for finding in advice::quick_findings(&mut Outbox::with(config)).unwrap_or_default() {
             finding.log();
         }
         if with_messages {

@@ -9,7 +9,8 @@ use super::{logging, once, print, signals};
 use crate::config::Settings;
 use crate::diagnosis::events;
 use crate::monitoring::{self, Monitor};
-use crate::outbox::{Outbox, sample_backlog};
+use crate::outbox::Outbox;
+use crate::outbox::operate::backlog::sample_backlog;
 use crate::publisher;
 use crate::relay::{Happening, Relay};
 

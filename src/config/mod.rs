@@ -36,17 +36,17 @@ pub(crate) use settings::{Given, Origin, exposed_flags, origins, parse_duration}
 #[derive(Debug, Clone)]
 pub(crate) struct Database {
     /// The database's URL, including the credentials. The URL may be empty if `fallbacks` contains `PGHOST`.
-    pub url: Secret,
+    pub(crate) url: Secret,
     /// The `PG*` variables, which supply the connection parameters that the URL omits.
-    pub fallbacks: Vec<Fallback>,
+    pub(crate) fallbacks: Vec<Fallback>,
     /// The name of the outbox table.
-    pub table: TableName,
+    pub(crate) table: TableName,
     /// The timeout for connecting to the database and logging in.
-    pub open_timeout: Duration,
+    pub(crate) open_timeout: Duration,
     /// PostgreSQL terminates a claim's session, and so releases its rows, if the transaction is idle for this long.
-    pub claim_max_idle: Duration,
+    pub(crate) claim_max_idle: Duration,
     /// The time zone of `timestamp` columns, as PostgreSQL names it. `None` means the session's time zone.
-    pub time_zone: Option<String>,
+    pub(crate) time_zone: Option<String>,
 }
 
 /// The effect of a DEAD event on the later events that have the same ordering key.

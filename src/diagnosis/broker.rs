@@ -8,7 +8,7 @@ use crate::diagnosis::split;
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Kind, Result, Server};
 use crate::event::Reason;
-use crate::outbox::Inspector;
+use crate::outbox::inspect::Inspector;
 use crate::publisher::{
     self, ANSWER_LIMIT, BrokerInfo, CLOSE_MAX, ConnectedNode, LookupResult, NodeSurvey, Session,
 };
@@ -29,7 +29,7 @@ const MISSING_QUEUE_LIMIT: Duration = Duration::from_secs(2);
 /// waking, the relay could then publish events that another relay has already sent.
 pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
     let idle = settings.database.claim_max_idle;
-    let (cause, remedy) = match publisher::cut_off(settings.amqp_url.expose()) {
+    let (cause, remedy) = match publisher::heartbeat_timeout(settings.amqp_url.expose()) {
         Some(cut_off) if idle >= cut_off => return None,
         Some(cut_off) => (
             format!("claim_max_idle {idle:?} is below the {cut_off:?} that the broker takes to close"),

@@ -8,7 +8,10 @@ use crate::config::{Settings, Source, TableName};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
-use crate::outbox::{Outbox, SuspectCopy};
+use crate::outbox::Outbox;
+use crate::outbox::copies::SuspectCopy;
+use crate::outbox::copies::have_late_events;
+use crate::outbox::copies::suspect_copies;
 use crate::{shell, source, text};
 
 const ITEM: &str = "other_outbox";
@@ -35,7 +38,7 @@ fn look(outbox: &mut Outbox, settings: &Settings, late_after: Duration) -> Resul
     let sources = schemas_of_sources(outbox, settings)?;
     let mut readable = Vec::new();
     let mut untouched = Vec::new();
-    for SuspectCopy { table, is_readable } in outbox.suspect_copies()? {
+    for SuspectCopy { table, is_readable } in suspect_copies(outbox)? {
         match (sources.contains(&table.schema), is_readable) {
             (true, _) => {}
             (false, true) => readable.push(table),
@@ -45,7 +48,7 @@ fn look(outbox: &mut Outbox, settings: &Settings, late_after: Duration) -> Resul
 
     // The search ends at the first batch with a late event, so that a lasting alert does not read thousands of tables.
     for copies in readable.chunks(COPIES_AT_ONCE) {
-        let are_late = outbox.have_late_events(copies, late_after)?;
+        let are_late = have_late_events(outbox, copies, late_after)?;
         let late: Vec<_> = copies
             .iter()
             .zip(are_late)

@@ -4,8 +4,10 @@
 use crate::config::Database;
 use crate::config::url::database::tls::Protection;
 use crate::error::{Error, Kind, Server, item};
+use crate::outbox::OldSnapshot;
 use crate::outbox::connect::failure::GRANT_PRIVILEGE;
-use crate::outbox::{Inspector, OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts};
+use crate::outbox::inspect::{Inspector, ServerFacts};
+use crate::outbox::operate::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS};
 use crate::text;
 
 use super::durability;

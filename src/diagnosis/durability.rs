@@ -3,7 +3,7 @@
 
 use crate::error::finding::Finding;
 use crate::error::remedy::{Command, Remedy};
-use crate::outbox::Durability;
+use crate::outbox::inspect::Durability;
 use crate::outbox::sql::{self, render};
 
 const ITEM: &str = "durability";

@@ -10,9 +10,13 @@ use crate::config::{Secret, Settings, TableName};
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Remedy, ShellCommand};
-use crate::outbox::{
-    AlertFacts, Backlog, BlockedKeys, Outbox, Refusals, backoff_end, has_finished_before, sample_backlog,
-};
+use crate::outbox::inspect;
+use crate::outbox::operate::alert_facts::AlertFacts;
+use crate::outbox::operate::alert_facts::dated_in_future;
+use crate::outbox::operate::alert_facts::without_status;
+use crate::outbox::operate::backlog::{backoff_end, has_finished_before, sample_backlog};
+use crate::outbox::operate::refusals::Refusals;
+use crate::outbox::{Backlog, BlockedKeys, Outbox};
 use crate::publisher;
 use crate::shell;
 use crate::text::{self, at_least, counted};
@@ -46,8 +50,8 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
     let facts = AlertFacts {
         dead: outbox.unfinished()?.dead,
         more_dead: false,
-        future: outbox.dated_in_future(STRAYS_ROWS)?,
-        without_status: outbox.without_status(STRAYS_ROWS)?,
+        future: dated_in_future(outbox, STRAYS_ROWS)?,
+        without_status: without_status(outbox, STRAYS_ROWS)?,
         ..AlertFacts::read_with_history(outbox)?.corrected_by(&backlog)
     };
     let alerts = alerts::of_events(&facts, alerts::usually_late_after(settings), settings);
@@ -79,7 +83,7 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
 /// If the command lacks the relay's configuration, `outbox` stops applying `max_failures`. The relay makes an event
 /// DEAD at its own limit, so a FAILED event above the default limit is only waiting for its next attempt.
 pub(crate) fn compare_with_relays(outbox: &mut Outbox) -> Result<Option<OtherRoutes>> {
-    let peers = outbox.peers(OtherRoutes::facts(&outbox.config.routing))?;
+    let peers = inspect::peers(outbox, OtherRoutes::facts(&outbox.config.routing))?;
     let other_routes = OtherRoutes::of(&outbox.config.routing, &peers);
     if other_routes.as_ref().is_some_and(|other| other.are_unknown) {
         Arc::make_mut(&mut outbox.config).max_failures = u32::MAX;

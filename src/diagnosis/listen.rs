@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::error::remedy::Remedy;
-use crate::outbox::Listener;
+use crate::outbox::listen::Listener;
 use crate::shell;
 use crate::text;
 
@@ -54,7 +54,7 @@ pub(super) fn check(Settings { database, listen_url, sources, .. }: &Settings) -
 fn hear(listener: &mut Listener) -> Result<Finding> {
     let began = Instant::now();
     let message = format!("a test notification on {}", listener.channel());
-    listener.tell(TEST)?;
+    listener.notify(TEST)?;
     while let Some(left) = HEARD_WITHIN.checked_sub(began.elapsed()) {
         if listener.wait(left)?.iter().any(|payload| payload == TEST) {
             let took = text::duration(began.elapsed());

@@ -24,7 +24,8 @@ use crate::config::read::Input;
 use crate::config::settings::{Settings, part};
 use crate::error::finding::{Finding, State};
 use crate::error::item;
-use crate::outbox::{Inspector, Outbox};
+use crate::outbox::Outbox;
+use crate::outbox::inspect::Inspector;
 use crate::route;
 use split::OtherRoutes;
 
@@ -64,9 +65,9 @@ impl Subject {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Report {
     /// The findings, in the order in which the checks ran.
-    pub findings: Vec<Finding>,
+    pub(crate) findings: Vec<Finding>,
     /// The destination of each event type. A type that cannot be sent also appears in `findings`.
-    pub routes: Vec<Routed>,
+    pub(crate) routes: Vec<Routed>,
 }
 
 /// Checks the routes, the database, the table, the sources and the broker. It waits at most `open_timeout` for each

@@ -7,7 +7,7 @@ use crate::error::remedy::Remedy;
 use crate::event::Outcome;
 use crate::event::{Event, Payload};
 use crate::message::Message;
-use crate::outbox::EventKind;
+use crate::outbox::inspect::EventKind;
 use crate::route::Unroutable;
 use crate::route::{Route, RouteTable};
 
@@ -48,19 +48,19 @@ pub(crate) enum There {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Routed {
     /// The event type, or the pattern of a route.
-    pub event_type: String,
+    pub(crate) event_type: String,
     /// Says whether the type was found in the table or in a route.
-    pub seen: Seen,
+    pub(crate) seen: Seen,
     /// The matching route, such as `route 2, order.*`, or `None` if no route matches the type.
-    pub by: Option<String>,
+    pub(crate) by: Option<String>,
     /// The exchange and the routing key, or the reason why events of this type cannot be sent.
-    pub to: std::result::Result<(String, String), String>,
+    pub(crate) to: std::result::Result<(String, String), String>,
     /// Says whether the exchange exists. For the default exchange, it says whether the queue exists.
-    pub there: There,
+    pub(crate) there: There,
     /// This is true if an event counts as published even when no queue receives it.
-    pub accepts_unroutable: bool,
+    pub(crate) accepts_unroutable: bool,
     /// The number of these events that have no ordering key although the route's routing key needs one.
-    pub without_key: u64,
+    pub(crate) without_key: u64,
 }
 
 /// A route is compared with at most this many earlier routes, so that checking a huge configuration takes linear time.

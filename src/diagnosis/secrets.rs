@@ -6,6 +6,7 @@ use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::error::{Kind, Result, Server};
 use crate::outbox::Outbox;
+use crate::outbox::operate::erase;
 use crate::outbox::operate::erase::{Unerased, build_index, grant};
 use crate::text::{self, quote_identifier};
 
@@ -17,7 +18,7 @@ pub(super) fn unerased(
     late_after: Duration,
     reads_partitions: bool,
 ) -> Result<Option<Finding>> {
-    let Some(unerased) = outbox.unerased(late_after, reads_partitions)? else { return Ok(None) };
+    let Some(unerased) = erase::unerased(outbox, late_after, reads_partitions)? else { return Ok(None) };
     let table = outbox.table();
     let (kind, text, remedy) = match unerased {
         Unerased::NoIndex { row } => (

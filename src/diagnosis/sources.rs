@@ -10,7 +10,8 @@ use crate::error::finding::{Finding, State};
 use crate::error::{Kind, Result, item};
 use crate::event::{Event, Reason};
 use crate::message::Message;
-use crate::outbox::{EventKind, Outbox};
+use crate::outbox::Outbox;
+use crate::outbox::inspect::EventKind;
 use crate::source::{self, Counting, Scheduled, Survey, grouped};
 
 /// `check` builds the messages of at most this many pending rows.

@@ -16,7 +16,7 @@ use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind};
-use crate::outbox::{Likeness, Peer, Peers, RelayFacts, StandBy};
+use crate::outbox::inspect::{Likeness, Peer, Peers, RelayFacts, StandBy};
 use crate::publisher::ConnectedNode;
 use crate::route::{Route, RouteTable};
 use crate::text;

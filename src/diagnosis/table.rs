@@ -3,7 +3,7 @@
 use crate::config::{Settings, Source, TableName};
 use crate::error::remedy::{Command, Remedy};
 use crate::error::{Kind, Result, Server, item};
-use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
+use crate::outbox::inspect::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
 use crate::{shell, source, text};
 
 use super::database::{failed, unchecked};

@@ -7,7 +7,11 @@ use super::{ServerState, alerts, copies, queues, secrets, sources, split};
 use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server};
-use crate::outbox::{AlertFacts, Outbox};
+use crate::outbox::Outbox;
+use crate::outbox::copies::surroundings;
+use crate::outbox::inspect;
+use crate::outbox::operate::alert_facts::AlertFacts;
+use crate::outbox::read_only::read_only_scope;
 use crate::publisher::{CLOSE_MAX, ConnectedNode, Session, State};
 use crate::source::{Counting, grouped};
 
@@ -67,7 +71,7 @@ pub(crate) fn relay_alerts(
     late_after: Duration,
 ) -> Result<Vec<Finding>> {
     let facts = connected_to.map(|node| split::facts(node, "alerts", None));
-    let peers = outbox.peers(facts.unwrap_or_default())?;
+    let peers = inspect::peers(outbox, facts.unwrap_or_default())?;
     let with_command = |alert: Finding| alerts::pointing_to_check(alert.item, alert, outbox.table());
     Ok(split::alerts(connected_to, &peers, late_after).into_iter().map(with_command).collect())
 }
@@ -79,12 +83,12 @@ fn check_database(
     findings: &mut Vec<Finding>,
 ) -> Result<()> {
     let table = &settings.database.table;
-    let surroundings = outbox.surroundings()?;
+    let surroundings = surroundings(outbox)?;
     if surroundings.is_standby {
         let text = "the database is a standby, so no event can be marked as published";
         let finding = Finding::warning("database", text, "connect to the primary");
         findings.push(alerts::pointing_to_check("database", finding, table));
-    } else if let Some(scope) = outbox.read_only_scope()? {
+    } else if let Some(scope) = read_only_scope(outbox)? {
         findings.push(alerts::pointing_to_check("read_only", alerts::read_only(&scope), table));
     }
 

@@ -36,25 +36,25 @@ pub(crate) const POSSIBLE_DUPLICATE: &str = "x-outboxd-possible-duplicate";
 #[derive(Clone, PartialEq)]
 pub(crate) struct Message {
     /// The name of the exchange. It is empty for the default exchange.
-    pub exchange: String,
+    pub(crate) exchange: String,
     /// The routing key, which has at most 255 bytes.
-    pub routing_key: String,
+    pub(crate) routing_key: String,
     /// If this is true, the broker returns the message when it cannot route it to any queue.
-    pub mandatory: bool,
+    pub(crate) mandatory: bool,
     /// The content type, unless a reserved header sets another. An empty one is not sent.
-    pub content_type: String,
+    pub(crate) content_type: String,
     /// The event id.
-    pub message_id: String,
+    pub(crate) message_id: String,
     /// The event type.
-    pub event_type: String,
+    pub(crate) event_type: String,
     /// The event's creation time, in seconds since 1970.
-    pub timestamp: Option<u64>,
+    pub(crate) timestamp: Option<u64>,
     /// The time until the event expires, in milliseconds. The broker drops the message from a queue after this time.
-    pub expiration_ms: Option<u64>,
+    pub(crate) expiration_ms: Option<u64>,
     /// The event's headers, with their JSON types. Some reserved headers are sent as [`properties`] instead.
-    pub headers: Map<String, Value>,
+    pub(crate) headers: Map<String, Value>,
     /// The payload's exact bytes. If the route has a `body` template, this is the filled-in template.
-    pub body: Vec<u8>,
+    pub(crate) body: Vec<u8>,
 }
 
 /// The headers and the body are left out, because they may hold a secret.

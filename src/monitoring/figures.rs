@@ -6,7 +6,10 @@ use std::time::{Duration, Instant, SystemTime};
 use crate::diagnosis::{alerts, sources};
 use crate::error::Result;
 use crate::error::finding::Finding;
-use crate::outbox::{AlertFacts, Backlog, BlockedKeys, OldSnapshot, Outbox, Unfinished, sample_backlog};
+use crate::outbox::operate::alert_facts::AlertFacts;
+use crate::outbox::operate::backlog::sample_backlog;
+use crate::outbox::operate::erased_among;
+use crate::outbox::{Backlog, BlockedKeys, OldSnapshot, Outbox, Unfinished};
 use crate::source::{Counting, Survey};
 
 /// Figures that are older than this are left out of the metrics, the plots and the findings.
@@ -56,7 +59,7 @@ impl Figures {
         };
         let dead_heads = blocked.iter().flat_map(|keys| &keys.heads).filter(|head| head.status == "DEAD");
         // If this query fails, the page suggests a retry, which then says that the event is erased.
-        let erased_heads = outbox.erased_among(dead_heads.map(|head| head.id)).unwrap_or_default();
+        let erased_heads = erased_among(outbox, dead_heads.map(|head| head.id)).unwrap_or_default();
         let counting = Counting::PendingAndLate(alerts::usually_late_after(&outbox.config));
         let sources = sources::survey(outbox, counting);
         // A role may be denied the system views. That leaves out two gauges, and is no problem of the table.

@@ -9,7 +9,9 @@ use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
 use crate::clock::Throttle;
 use crate::config::Settings;
-use crate::outbox::{Backlog, Filter, List, Outbox, Status, Unfinished, backoff_end, refusals};
+use crate::outbox::operate::backlog::backoff_end;
+use crate::outbox::operate::refusals::refusals;
+use crate::outbox::{Backlog, Filter, List, Outbox, Status, Unfinished};
 use crate::relay::Stop;
 
 /// The table is read this often, unless the pause after a slow read lasts longer.

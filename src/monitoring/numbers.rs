@@ -14,7 +14,7 @@ use crate::diagnosis::{ServerState, split};
 use crate::error::finding::Finding;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
-use crate::outbox::Refusals;
+use crate::outbox::operate::refusals::Refusals;
 use crate::policy::Settlement;
 use crate::relay::{Contact, Happening, Reason};
 

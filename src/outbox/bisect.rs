@@ -3,22 +3,22 @@
 
 /// The parts of a batch that remain to be tried: first the whole batch, then both halves of each part that is passed to
 /// [`Self::split`]. The parts come in the order of the batch.
-pub(super) struct Bisect<'a, T> {
+pub(crate) struct Bisect<'a, T> {
     untried: Vec<&'a [T]>,
 }
 
 impl<'a, T> Bisect<'a, T> {
-    pub(super) fn new(batch: &'a [T]) -> Self {
+    pub(crate) fn new(batch: &'a [T]) -> Self {
         Self { untried: vec![batch] }
     }
 
-    pub(super) fn next(&mut self) -> Option<&'a [T]> {
+    pub(crate) fn next(&mut self) -> Option<&'a [T]> {
         self.untried.pop().filter(|part| !part.is_empty())
     }
 
     /// Queues both halves of a part that failed. If the part has only one row, returns that row instead, because the
     /// row is at fault.
-    pub(super) fn split(&mut self, part: &'a [T]) -> Option<&'a T> {
+    pub(crate) fn split(&mut self, part: &'a [T]) -> Option<&'a T> {
         if let [row] = part {
             return Some(row);
         }

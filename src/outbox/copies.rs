@@ -25,59 +25,54 @@ pub(crate) struct SuspectCopy {
     pub(crate) is_readable: bool,
 }
 
-impl Outbox {
-    pub(crate) fn surroundings(&mut self) -> Result<Surroundings> {
-        let what = "looking at the server";
-        let parameters = values![name = self.table().name.clone()];
-        self.with_session(|pooled| {
-            let parameters = parameters.clone();
-            pooled.session.call(what, move |client| {
-                let read = |row: postgres::Row| {
-                    Ok(Surroundings {
-                        is_standby: row.try_get("is_standby")?,
-                        has_copies: row.try_get("has_copies")?,
-                    })
-                };
-                let row = client.row(&sql::with_parts(sql::copies::SURROUNDINGS), parameters);
-                row.and_then(read).map_err(|error| failure(what, &error))
-            })
+pub(crate) fn surroundings(outbox: &mut Outbox) -> Result<Surroundings> {
+    let what = "looking at the server";
+    let parameters = values![name = outbox.table().name.clone()];
+    outbox.with_session(|pooled| {
+        let parameters = parameters.clone();
+        pooled.session.call(what, move |client| {
+            let read = |row: postgres::Row| {
+                Ok(Surroundings {
+                    is_standby: row.try_get("is_standby")?,
+                    has_copies: row.try_get("has_copies")?,
+                })
+            };
+            let row = client.row(&sql::with_parts(sql::copies::SURROUNDINGS), parameters);
+            row.and_then(read).map_err(|error| failure(what, &error))
         })
-    }
+    })
+}
 
-    pub(crate) fn suspect_copies(&mut self) -> Result<Vec<SuspectCopy>> {
-        let name = self.table().name.clone();
-        self.in_transaction(WHAT, move |client| {
-            let mut copies = Vec::new();
-            for row in client.rows(&sql::with_parts(sql::copies::SUSPECTS), values![name = &name])? {
-                let table = TableName { schema: row.try_get("schema")?, name: name.clone() };
-                copies.push(SuspectCopy { table, is_readable: row.try_get("is_readable")? });
-            }
-            Ok(copies)
-        })
-    }
-
-    /// Returns for each of these readable copies whether it has an event that has been due for over `late_after`.
-    pub(crate) fn have_late_events(
-        &mut self,
-        copies: &[TableName],
-        late_after: Duration,
-    ) -> Result<Vec<bool>> {
-        let milliseconds = (sql::seconds(late_after) * 1e3).to_string();
-        let mut statements = vec![sql::session::BY_INDEX.to_owned()];
-        for copy in copies {
-            let question = render(
-                sql::copies::HAS_LATE,
-                &[("table", &quoted_table(copy)), ("milliseconds", &milliseconds)],
-            );
-            statements.push(render(sql::source::RELEASING_LOCKS, &[("statement", &question)]));
+pub(crate) fn suspect_copies(outbox: &mut Outbox) -> Result<Vec<SuspectCopy>> {
+    let name = outbox.table().name.clone();
+    outbox.in_transaction(WHAT, move |client| {
+        let mut copies = Vec::new();
+        for row in client.rows(&sql::with_parts(sql::copies::SUSPECTS), values![name = &name])? {
+            let table = TableName { schema: row.try_get("schema")?, name: name.clone() };
+            copies.push(SuspectCopy { table, is_readable: row.try_get("is_readable")? });
         }
+        Ok(copies)
+    })
+}
 
-        let messages =
-            self.in_transaction(WHAT, move |client| client.simple_query(&statements.join(";\n")))?;
-        let answer = |message: &SimpleQueryMessage| match message {
-            SimpleQueryMessage::Row(row) => Some(matches!(row.try_get(0), Ok(Some("t")))),
-            _ => None,
-        };
-        Ok(messages.iter().filter_map(answer).collect())
+/// Returns for each of these readable copies whether it has an event that has been due for over `late_after`.
+pub(crate) fn have_late_events(
+    outbox: &mut Outbox,
+    copies: &[TableName],
+    late_after: Duration,
+) -> Result<Vec<bool>> {
+    let milliseconds = (sql::seconds(late_after) * 1e3).to_string();
+    let mut statements = vec![sql::session::BY_INDEX.to_owned()];
+    for copy in copies {
+        let question =
+            render(sql::copies::HAS_LATE, &[("table", &quoted_table(copy)), ("milliseconds", &milliseconds)]);
+        statements.push(render(sql::source::RELEASING_LOCKS, &[("statement", &question)]));
     }
+
+    let messages = outbox.in_transaction(WHAT, move |client| client.simple_query(&statements.join(";\n")))?;
+    let answer = |message: &SimpleQueryMessage| match message {
+        SimpleQueryMessage::Row(row) => Some(matches!(row.try_get(0), Ok(Some("t")))),
+        _ => None,
+    };
+    Ok(messages.iter().filter_map(answer).collect())
 }

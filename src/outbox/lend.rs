@@ -1,9 +1,10 @@
 //! Lends the pool of an [`Outbox`], or one of its sessions, to a background thread, so that the caller does not block
 //! on the database. This file does not know what the thread's work is.
 //!
-//! The thread works on an `Outbox` of its own. When the pool is taken back, that `Outbox` replaces the lender's whole
-//! `Outbox`, and not only its pool. Any change that the lender has made to its own fields in the meantime is lost.
+//! The thread works on an `Outbox` of its own. When its pool is taken back, that pool replaces the lender's, and closes
+//! any session that the lender has got in the meantime.
 
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,6 +13,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, unbounded};
 use crate::error::{Error, Kind, Result};
 
 use super::Outbox;
+use super::pool::Pool;
 
 /// While [`Outbox::lend_pool_and_wait`] waits for background work, it asks its caller at this interval whether to stop
 /// waiting.
@@ -23,8 +25,7 @@ pub(crate) type Task<T> = Receiver<TaskReply<T>>;
 
 /// The reply that the background thread sends when its work has ended.
 pub(crate) struct TaskReply<T> {
-    /// The thread's own `Outbox`, which has the pool.
-    lent: Outbox,
+    pool: Pool,
     result: Result<T>,
 }
 
@@ -34,31 +35,22 @@ impl Outbox {
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
     ) -> Task<T> {
-        let pool = self.pool.take();
-        let early_attempts = std::mem::take(&mut self.early_attempts);
         let (reply, task) = unbounded();
-        let mut lent = Self {
-            database: self.database.clone(),
-            config: self.config.clone(),
-            pool,
-            early_attempts,
-            cues: self.cues.clone(),
-            ..*self
-        };
+        let mut lent = Self { config: Arc::clone(&self.config), pool: self.pool.take() };
         // If the thread cannot be spawned, `reply` is dropped, and `take_back_pool` reports that as an error.
         let _ = thread::Builder::new().name("outboxd-task".into()).spawn(move || {
             let result = work(&mut lent);
-            let _ = reply.send(TaskReply { lent, result });
+            let _ = reply.send(TaskReply { pool: lent.pool, result });
         });
         task
     }
 
-    /// Waits until `until` for the task's result, and then replaces this whole `Outbox` with the task's, which has the
-    /// pool. Returns `None`, and replaces nothing, if the task is still running.
+    /// Waits until `until` for the task's result, and then takes the pool back. Returns `None` if the task is still
+    /// running.
     pub(crate) fn take_back_pool<T>(&mut self, task: &Task<T>, until: Instant) -> Option<Result<T>> {
         match task.recv_deadline(until) {
-            Ok(TaskReply { lent, result }) => {
-                *self = lent;
+            Ok(TaskReply { pool, result }) => {
+                self.pool = pool;
                 Some(result)
             }
             Err(RecvTimeoutError::Timeout) => None,
@@ -93,10 +85,10 @@ impl Outbox {
     /// Makes a second `Outbox`, so that background work can use the database while this `Outbox` goes on claiming. The
     /// second one borrows an idle session, or else opens its own.
     pub(crate) fn lend_session(&mut self) -> Self {
-        Self { pool: self.pool.split_off(), ..Self::with(&self.config) }
+        Self { config: Arc::clone(&self.config), pool: self.pool.split_off() }
     }
 
-    /// Takes back the session of an `Outbox` from [`Outbox::lend_session`]. Only the pool is changed.
+    /// Takes back the session of an `Outbox` from [`Outbox::lend_session`].
     pub(crate) fn take_back_session(&mut self, borrower: Self) {
         self.pool.rejoin(borrower.pool);
     }

@@ -23,7 +23,7 @@ const SLACK: Duration = Duration::from_secs(5);
 /// because any role can send notifications of up to 8,000 bytes each.
 const MESSAGES_MAX: usize = 256;
 
-/// Listens on one database session for notifications that events were committed. [`Listener::tell`] opens a second
+/// Listens on one database session for notifications that events were committed. [`Listener::notify`] opens a second
 /// session to send a test notification.
 pub(crate) struct Listener {
     /// The database on which the listener runs LISTEN.
@@ -108,8 +108,7 @@ impl Listener {
     ///
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
-    #[doc(alias = "notify")]
-    pub(crate) fn tell(&mut self, message: &str) -> Result<()> {
+    pub(crate) fn notify(&mut self, message: &str) -> Result<()> {
         let mut session = self.testing.open(&self.writers)?;
         let table = quoted_table(&self.writers.table);
         let message = message.to_owned();

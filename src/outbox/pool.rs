@@ -16,10 +16,10 @@ use super::claim::queries::Begun;
 use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, SessionOpener};
 use super::inspect::{Announcement, Peers};
-use super::operate::erase::Cue;
+use super::operate::erase::{Cue, Cues};
 use super::sql::{SecretIndex, Statements};
+use super::table;
 use super::table::definition::TableDefinition;
-use super::{Outbox, table};
 
 /// How long a session is reused after it was opened. Sessions must end regularly, because a smart shutdown of the
 /// server waits for them. Also, only a new session notices that the server has become read-only, or that its host name
@@ -36,8 +36,10 @@ const SESSIONS_MAX: usize = 4;
 const REPEATS_MAX: usize = 64;
 
 /// The idle sessions of an outbox, and the sessions that are being pre-opened for it.
-#[derive(Default)]
 pub(crate) struct Pool {
+    config: Arc<Settings>,
+    /// Tells the relay's eraser that the table has secret events.
+    pub(crate) cues: Cues,
     /// The sessions that are not in use. The last one is taken first.
     pub(crate) idle: Vec<PooledSession>,
     /// The last idle session, once it is older than [`SESSION_LIFE`]. It stays open until the next session has
@@ -87,21 +89,25 @@ pub(crate) struct TakenSession<T> {
     pub(crate) result: T,
 }
 
-impl Outbox {
-    /// Runs `work` on a session as [`Outbox::take_session`] does, and then returns the session to the pool.
-    pub(crate) fn with_session<T>(&mut self, work: impl Fn(&mut PooledSession) -> Result<T>) -> Result<T> {
-        let TakenSession { pooled, result } = self.take_session(work)?;
-        self.pool.idle.push(pooled);
-        Ok(result)
+impl Pool {
+    pub(super) fn new(config: Arc<Settings>, cues: Cues) -> Self {
+        Self {
+            config,
+            cues,
+            idle: Vec::new(),
+            expired: None,
+            opening: SessionOpener::default(),
+            preopening: None,
+            preopen_failed: None,
+            members: Arc::default(),
+            announcement: None,
+            peers: None,
+        }
     }
 
-    /// Runs `work` in a transaction with the session's time limits. It must be safe to repeat.
-    pub(crate) fn in_transaction<T: Send + 'static>(
-        &mut self,
-        what: &str,
-        work: impl FnOnce(&mut postgres::Client) -> table::QueryResult<T> + Clone + Send + 'static,
-    ) -> Result<T> {
-        self.with_session(|pooled| pooled.session.within_limits(what, work.clone()))
+    /// Returns a pool of the same database that has no session and no announcement.
+    fn emptied(&self) -> Self {
+        Self { opening: self.opening.clone(), ..Self::new(Arc::clone(&self.config), self.cues.clone()) }
     }
 
     /// Runs `work` on a session, and hands the session to the caller. After an error the session is closed, which rolls
@@ -113,23 +119,23 @@ impl Outbox {
         &mut self,
         mut work: impl FnMut(&mut PooledSession) -> Result<T>,
     ) -> Result<TakenSession<T>> {
-        match self.pool.await_preopened() {
-            Err(error) if self.pool.expired.is_none() => return Err(error),
+        match self.await_preopened() {
+            Err(error) if self.expired.is_none() => return Err(error),
             // The login below decides what becomes of the expired session.
             Ok(()) | Err(_) => {}
         }
 
-        if let Some(mut pooled) = self.pool.idle.pop() {
+        if let Some(mut pooled) = self.idle.pop() {
             match self.run_on(&mut pooled, &mut work) {
                 Ok(result) => return Ok(TakenSession { pooled, result }),
                 Err(error) if !error.is_transient() => return Err(error),
                 // The other idle sessions are about as old, so they are probably closed too.
-                Err(_) => self.pool.idle.clear(),
+                Err(_) => self.idle.clear(),
             }
         }
 
         // The session counts before its login ends, because another thread may pre-open sessions meanwhile.
-        let member = Arc::downgrade(&self.pool.members);
+        let member = Arc::downgrade(&self.members);
         let mut pooled = self.open_or_renew()?;
         pooled._member = member;
         let result = self.run_on(&mut pooled, work)?;
@@ -139,21 +145,21 @@ impl Outbox {
     /// Opens a session that announces the relay, and then closes the expired one. If the server has no free connection,
     /// the expired session is renewed instead.
     fn open_or_renew(&mut self) -> Result<PooledSession> {
-        if Arc::weak_count(&self.pool.members) > SESSIONS_MAX {
-            self.pool.expired = None;
+        if Arc::weak_count(&self.members) > SESSIONS_MAX {
+            self.expired = None;
         }
-        let opened = self.pool.opening.open(&self.database);
-        let mut expired = self.pool.expired.take();
+        let opened = self.opening.open(&self.config.database);
+        let mut expired = self.expired.take();
         let is_full = opened.as_ref().is_err_and(Error::lacks_free_connection);
         let session = match expired.take_if(|_| is_full) {
             Some(expired) => {
                 // A session that cannot be renewed is closed, which may free a connection.
-                expired.session.renew().or_else(|_| self.pool.opening.open(&self.database))?
+                expired.session.renew().or_else(|_| self.opening.open(&self.config.database))?
             }
             None => opened?,
         };
-        let mut pooled = PooledSession::new(session, &self.database, Some(&self.config))?;
-        pooled.announce(&self.database, self.pool.announcement.as_ref())?;
+        let mut pooled = PooledSession::new(session, &self.config.database, Some(&self.config))?;
+        pooled.announce(&self.config.database, self.announcement.as_ref())?;
         drop(expired);
         Ok(pooled)
     }
@@ -166,8 +172,8 @@ impl Outbox {
         // The session may have opened a transaction in advance for a claim that did not come. Dropping this receiver
         // makes the session roll that transaction back before `work` runs.
         pooled.ahead = None;
-        pooled.announce(&self.database, self.pool.announcement.as_ref())?;
-        self.pool.peers = pooled.peers.take().or(self.pool.peers.take());
+        pooled.announce(&self.config.database, self.announcement.as_ref())?;
+        self.peers = pooled.peers.take().or(self.peers.take());
         if pooled.statements.capabilities.secret_index == SecretIndex::Used {
             self.cues.give(Cue::Secrets);
         }
@@ -177,41 +183,35 @@ impl Outbox {
     /// Opens sessions in the background during a backlog, so that no claim has to wait for the half a dozen round trips
     /// that opening a session takes.
     pub(super) fn preopen_sessions(&mut self) {
-        let pool = &mut self.pool;
-        let is_too_soon = pool.preopen_failed.is_some_and(|at| at.elapsed() < SESSION_LIFE);
-        pool.refresh();
-        if pool.has_idle() || pool.preopening.is_some() || is_too_soon {
+        let is_too_soon = self.preopen_failed.is_some_and(|at| at.elapsed() < SESSION_LIFE);
+        self.refresh();
+        if self.has_idle() || self.preopening.is_some() || is_too_soon {
             return;
         }
 
         let (opened, preopening) = unbounded();
-        for _ in 0..SESSIONS_MAX.saturating_sub(Arc::weak_count(&pool.members)) {
-            let database = self.database.clone();
+        for _ in 0..SESSIONS_MAX.saturating_sub(Arc::weak_count(&self.members)) {
             let config = self.config.clone();
             let opened = opened.clone();
-            let member = Arc::downgrade(&pool.members);
-            let announcement = pool.announcement.clone();
-            let mut opening = pool.opening.clone();
+            let member = Arc::downgrade(&self.members);
+            let announcement = self.announcement.clone();
+            let mut opening = self.opening.clone();
             let open = move || {
-                let mut pooled = PooledSession::open(&database, Some(&config), &mut opening)?;
-                pooled.announce(&database, announcement.as_ref())?;
+                let mut pooled = PooledSession::open(&config.database, Some(&config), &mut opening)?;
+                pooled.announce(&config.database, announcement.as_ref())?;
                 Ok(PooledSession { _member: member, ..pooled })
             };
             // If the thread cannot be spawned, no session is pre-opened, and a later claim opens its own.
             let _ = thread::Builder::new().name("outboxd-db".into()).spawn(move || drop(opened.send(open())));
         }
-        pool.preopening = Some(preopening);
+        self.preopening = Some(preopening);
     }
-}
 
-impl Pool {
     /// Moves the whole pool out, and leaves an empty one in its place.
     pub(super) fn take(&mut self) -> Self {
-        let pool = std::mem::take(self);
-        // The borrower may be abandoned while it connects. A later call then resumes that attempt instead of adding
-        // one.
-        self.opening = pool.opening.clone();
-        pool
+        // The borrower may be abandoned while it connects. The empty pool shares the opener, so that a later call
+        // resumes that attempt instead of adding one.
+        std::mem::replace(self, self.emptied())
     }
 
     /// Returns a second pool, which gets one of the idle sessions if there is one. The sessions of both pools count
@@ -221,10 +221,9 @@ impl Pool {
         Self {
             idle: self.idle.pop().into_iter().collect(),
             expired: self.expired.take(),
-            opening: self.opening.clone(),
             members: Arc::clone(&self.members),
             announcement: self.announcement.clone(),
-            ..Self::default()
+            ..self.emptied()
         }
     }
 
@@ -240,7 +239,7 @@ impl Pool {
 
     /// Ends the announcement, by closing the sessions that have made it.
     pub(super) fn withdraw(&mut self) {
-        *self = Self { opening: self.opening.clone(), members: Arc::clone(&self.members), ..Self::default() };
+        *self = Self { members: Arc::clone(&self.members), ..self.emptied() };
     }
 
     /// Collects the sessions that have been pre-opened, and retires the expired ones.
@@ -357,6 +356,7 @@ impl PooledSession {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::outbox::Outbox;
 
     #[test]
     fn the_movers_session_counts_towards_the_limit_while_it_logs_in() {

@@ -52,9 +52,7 @@ pub(super) fn remedy(client: &mut Client) -> QueryResult<Option<Remedy>> {
     }))
 }
 
-impl Outbox {
-    /// Returns `database` or `server` if that is read-only by default for every role.
-    pub(crate) fn read_only_scope(&mut self) -> Result<Option<String>> {
-        self.in_transaction(WHAT, scope)
-    }
+/// Returns `database` or `server` if that is read-only by default for every role.
+pub(crate) fn read_only_scope(outbox: &mut Outbox) -> Result<Option<String>> {
+    outbox.in_transaction(WHAT, scope)
 }

@@ -5,14 +5,11 @@ use std::time::Instant;
 
 use crate::clock::Timed;
 use crate::error::Result;
-use crate::message::secret::{SECRET, has_mark};
 use crate::policy::Settlement;
 
+use super::claim::{Batch, ClaimRequest, Lease};
 use super::inspect::{Announcement, Conditions, Meeting, Peers};
-use super::lend::Task;
-use super::operate::erase::Cue;
-use super::settle::{self, Settling};
-use super::{Batch, Claim, ClaimRequest, Late, LateConfirm, Lease, Outbox, Settled, write_confirms};
+use super::settle::{LateConfirm, PendingConfirmsResult, SettleResult};
 
 /// The result of claiming.
 pub(crate) struct ClaimResult<C> {
@@ -57,12 +54,16 @@ pub(crate) trait Store {
         &mut self,
         task: &mut Self::Settling,
         until: Instant,
-    ) -> Option<Result<Timed<Settled>>>;
+    ) -> Option<Result<Timed<SettleResult>>>;
 
     /// Writes the confirms that could not be written during their claim, which marks their events as published, and
     /// waits for the result. `is_cancelled` is called regularly during the wait; if it returns true, this method stops
     /// waiting and returns `None`.
-    fn write_late(&mut self, due: Vec<LateConfirm>, is_cancelled: &dyn Fn() -> bool) -> Option<Result<Late>>;
+    fn write_late(
+        &mut self,
+        due: Vec<LateConfirm>,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Option<Result<PendingConfirmsResult>>;
 
     /// Announces that this relay works, if no other relay is an obstacle, and waits for the result as `write_late`
     /// does.
@@ -84,80 +85,4 @@ pub(crate) trait Store {
     /// Returns the other relays that work on the same table. Only a newly opened session looks for them, so the result
     /// is `None` if no session has looked since the last call.
     fn take_peers(&mut self) -> Option<Peers>;
-}
-
-impl Store for Outbox {
-    type Claim = Claim;
-    type Claiming = Task<ClaimResult<Claim>>;
-    type Settling = Settling;
-
-    fn has_session(&mut self) -> bool {
-        self.pool.refresh();
-        self.pool.has_idle()
-    }
-
-    fn begin_claim(&mut self, mut request: ClaimRequest) -> Self::Claiming {
-        self.early_attempts.retain(|attempts| attempts.are_early_in(request.drain_began));
-        request.excluded.rows.extend(self.early_attempts.iter().flat_map(|attempts| &attempts.rows));
-        self.lend_pool(|outbox| {
-            let claimed = outbox.claim_batch(request)?;
-            // The session may be older than the table's first secret event.
-            if claimed.batch.events.iter().any(|event| has_mark(&event.headers, SECRET)) {
-                outbox.cues.give(Cue::Secrets);
-            }
-            Ok(claimed)
-        })
-    }
-
-    fn wait_for_claim(
-        &mut self,
-        task: &mut Self::Claiming,
-        until: Instant,
-    ) -> Option<Result<ClaimResult<Claim>>> {
-        self.take_back_pool(task, until)
-    }
-
-    fn keep_alive(claim: &mut Claim) -> Result<Lease> {
-        claim.keep_alive()
-    }
-
-    fn begin_settle(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settling {
-        settle::begin(claim, settlements)
-    }
-
-    fn wait_for_settle(&mut self, task: &mut Settling, until: Instant) -> Option<Result<Timed<Settled>>> {
-        let result = task.result.wait(until)?;
-        if let Some(pooled) = task.pooled.take() {
-            if result.is_ok() {
-                self.pool.idle.push(pooled);
-            }
-        }
-        self.early_attempts.extend(task.attempts.take());
-        Some(result)
-    }
-
-    fn write_late(&mut self, due: Vec<LateConfirm>, is_cancelled: &dyn Fn() -> bool) -> Option<Result<Late>> {
-        self.lend_pool_and_wait(move |outbox| write_confirms(outbox, &due), is_cancelled)
-    }
-
-    fn meet_peers(
-        &mut self,
-        own: Announcement,
-        conditions: Conditions,
-        is_cancelled: &dyn Fn() -> bool,
-    ) -> Option<Result<Meeting>> {
-        self.lend_pool_and_wait(move |outbox| outbox.meet(&own, &conditions), is_cancelled)
-    }
-
-    fn announce(&mut self, own: Announcement) {
-        self.pool.announcement = Some(own);
-    }
-
-    fn withdraw(&mut self) {
-        self.pool.withdraw();
-    }
-
-    fn take_peers(&mut self) -> Option<Peers> {
-        self.pool.peers.take()
-    }
 }

@@ -81,8 +81,8 @@ impl Dispatcher {
             if job.probe_wait.is_some() {
                 self.probes.insert(job.id, false);
                 self.waiting_probes.push_back(job);
-            } else if job.is_suspect || job.alone {
-                self.is_suspects_only |= job.risky;
+            } else if job.is_suspect || job.isolated {
+                self.is_suspects_only |= job.exclusive;
                 self.suspects.push_back(job);
             } else {
                 self.backlog.push_back(job);
@@ -155,7 +155,7 @@ impl Dispatcher {
 
     /// Puts `suspects` at the front of the jobs that wait for the separate channel, and keeps their order.
     fn prepend_suspects(&mut self, suspects: Vec<Job>) {
-        self.is_suspects_only |= suspects.iter().any(|job| job.risky);
+        self.is_suspects_only |= suspects.iter().any(|job| job.exclusive);
         for job in suspects.into_iter().rev() {
             self.suspects.push_front(job);
         }

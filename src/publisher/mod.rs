@@ -76,25 +76,23 @@ pub(crate) const CLOSE_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct JobId {
     /// The number of the claim. A relay numbers its claims in rising order.
-    pub claim: u64,
+    pub(crate) claim: u64,
     /// The id of the event's row in the outbox table.
-    pub row: i64,
+    pub(crate) row: i64,
 }
 
 /// A message to publish, with the flags that decide how the message is sent.
 #[derive(Debug)]
 pub(crate) struct Job {
     /// The claim and row that the message comes from. No two jobs on one connection may have the same id.
-    pub id: JobId,
+    pub(crate) id: JobId,
     /// The message to publish.
-    pub message: Message,
+    pub(crate) message: Message,
     /// If true, the message is published only while no other message is unconfirmed on its channel.
-    #[doc(alias = "isolated")]
-    pub alone: bool,
+    pub(crate) isolated: bool,
     /// If true, all other channels pause while this message is in flight, because the message may have ended an earlier
-    /// connection. The flag has an effect only if `alone` or `is_suspect` is set too.
-    #[doc(alias = "exclusive")]
-    pub risky: bool,
+    /// connection. The flag has an effect only if `isolated` or `is_suspect` is set too.
+    pub(crate) exclusive: bool,
     /// If true, the message is a suspect: it may be the reason why a channel closed or a connection ended. Suspects are
     /// published on a separate channel, so that they cannot disturb other messages.
     is_suspect: bool,
@@ -119,8 +117,8 @@ impl Job {
             id,
             deadline: message.expiration_ms.map(|ms| clock::after(Duration::from_millis(ms))),
             message,
-            alone: false,
-            risky: false,
+            isolated: false,
+            exclusive: false,
             is_suspect: false,
             probe_wait: None,
             in_doubt: false,
@@ -133,7 +131,7 @@ impl Job {
     /// message may be the cause. The job is then marked as a suspect, so that it is published on a separate channel.
     pub(crate) fn of(claim: u64, event: &Event, message: Message) -> Self {
         let is_suspect = policy::is_suspect(event);
-        Self { is_suspect, risky: is_suspect, ..Self::new(JobId { claim, row: event.id }, message) }
+        Self { is_suspect, exclusive: is_suspect, ..Self::new(JobId { claim, row: event.id }, message) }
     }
 
     /// Makes the job a probe, which shows whether its destination confirms within `wait`.
@@ -143,9 +141,9 @@ impl Job {
 
     /// Returns whether this job may be published on a channel whose unconfirmed messages are in `ledger`.
     fn may_join(&self, ledger: &Ledger<Self>) -> bool {
-        // A job that is `alone` is always the only unconfirmed message on its channel, so if the ledger holds such a
+        // A job that is `isolated` is always the only unconfirmed message on its channel, so if the ledger holds such a
         // job, that job is the first entry.
-        ledger.outstanding().next().is_none_or(|first| !first.alone && !self.alone)
+        ledger.outstanding().next().is_none_or(|first| !first.isolated && !self.isolated)
     }
 
     /// Prepares the job to be published now, by taking the time that it has waited off its message's expiration.
@@ -214,8 +212,7 @@ pub(crate) enum JobResult {
 /// Returns how long the broker keeps a connection whose client has gone silent, or `None` if the URL switches
 /// heartbeats off. The broker closes the connection after two missed heartbeats, and notices them within a third
 /// interval ("Detecting Dead TCP Connections with Heartbeats" in RabbitMQ's manual).
-#[doc(alias = "heartbeat_timeout")]
-pub(crate) fn cut_off(text: &str) -> Option<Duration> {
+pub(crate) fn heartbeat_timeout(text: &str) -> Option<Duration> {
     let heartbeat_s = BrokerAddress::parse(text).ok()?.heartbeat_s;
     (heartbeat_s > 0).then(|| 3 * Duration::from_secs(heartbeat_s.into()))
 }

@@ -169,7 +169,7 @@ impl Session {
         self.dispatcher.accept(unsent_suspects);
         // The broker nacked these jobs without closing the channel or the connection. They are therefore harmless to
         // other messages, and can be published on the ordinary channels.
-        let cleared = |job: Job| Job { is_suspect: false, risky: false, ..job.into_resend() };
+        let cleared = |job: Job| Job { is_suspect: false, exclusive: false, ..job.into_resend() };
         self.dispatcher.accept(jobs.into_iter().map(cleared).collect());
         self.dispatch();
         true

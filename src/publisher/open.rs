@@ -72,7 +72,7 @@ impl Session {
         Ok(first.session)
     }
 
-    /// Opens a connection as [`Session::open`] does, and also tests whether each of the other nodes accepts one.
+    /// Opens a connection as [`Session::with`] does, and also tests whether each of the other nodes accepts one.
     pub(crate) fn survey(config: &Settings) -> Result<NodeSurvey> {
         let FirstConnection { session, mut nodes, handshake } = Self::open_first(config, NodeOrder::Random)?;
         let test_node = |node: &Node, socket, share: TimeShare| {

@@ -227,8 +227,8 @@ impl Session {
         }
     }
 
-    /// Returns the numbers of a queue's ready messages and of its consumers, if the broker reports them. The inner error
-    /// is the broker's text if the queue does not exist.
+    /// Returns the numbers of a queue's ready messages and of its consumers, if the broker reports them. The inner
+    /// error is the broker's text if the queue does not exist.
     pub(crate) fn queue_counts(&mut self, queue: &str) -> Result<Result<Option<QueueCounts>, String>, Error> {
         let mut counts = None;
         let answer = self.request_about(queue, no_queue(queue), |client| {

@@ -51,7 +51,7 @@ fn similarity(returned: &Return, message: &Message) -> u8 {
     if returned_headers == sent_headers { 4 } else { 3 }
 }
 
-/// Sets `alone` on each job that has a `BCC` header and shares its message id, exchange and routing key with another
+/// Sets `isolated` on each job that has a `BCC` header and shares its message id, exchange and routing key with another
 /// job, so that it is the only unconfirmed message on its channel. The broker strips `BCC` from a returned message, so
 /// with both in flight we could not see which one was returned.
 pub(super) fn isolate_duplicate_ids(jobs: &mut [Job]) {
@@ -68,7 +68,7 @@ pub(super) fn isolate_duplicate_ids(jobs: &mut [Job]) {
         groups.entry(key(&job.message)).or_default().push(job);
     }
     for job in groups.into_values().filter(|same_id_jobs| same_id_jobs.len() > 1).flatten() {
-        job.alone |= has_bcc(job);
+        job.isolated |= has_bcc(job);
     }
 }
 

@@ -29,7 +29,6 @@ use crate::config::Settings;
 const CONFIRM_TIMES_MAX: usize = 20_000;
 
 /// A connection to the broker, with its channel workers: threads that each publish on a channel of their own.
-#[doc(alias = "Connection")]
 pub(crate) struct Session {
     pub(super) config: Settings,
     /// The cluster node that this connection goes to.

@@ -31,10 +31,8 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) fn new(config: &Settings) -> Self {
-        // A window size that the user has chosen must not grow. An application's `Config` does not record whether a
-        // field was set, so any value but the default counts as chosen.
-        let is_fixed = config.is_window_given || config.window != Settings::defaults().window;
-        let size_max = if is_fixed { config.window } else { GROWN_MAX };
+        // A window size that the user has chosen must not grow.
+        let size_max = if config.is_window_given { config.window } else { GROWN_MAX };
         Self { size: config.window, size_min: config.window, size_max, round_trip: Duration::MAX }
     }
 
@@ -84,8 +82,8 @@ mod tests {
 
     #[test]
     fn a_window_size_that_the_user_has_set_never_changes() {
-        for (window, is_window_given) in [(256, true), (10, false), (5000, false)] {
-            let config = Settings { window, is_window_given, ..Settings::defaults() };
+        for window in [256, 10, 5000] {
+            let config = Settings { window, is_window_given: true, ..Settings::defaults() };
             assert_eq!(sizes(&config, 20, &[25, 500]), [window; 2]);
         }
     }

@@ -10,7 +10,8 @@ use crate::clock;
 use crate::config::Settings;
 use crate::diagnosis::split::{self, OtherBroker};
 use crate::error::{Error, Result};
-use crate::outbox::{Announcement, Conditions, Peers, Store};
+use crate::outbox::inspect::{Announcement, Conditions, Peers};
+use crate::outbox::store::Store;
 use crate::publisher::ConnectedNode;
 
 use super::Stop;

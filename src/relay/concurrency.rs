@@ -1,7 +1,7 @@
 //! Decides how many claims a drain keeps open at once. Each open claim has a database session of its own. This file
 //! does no I/O.
 
-use crate::outbox::Store;
+use crate::outbox::store::Store;
 
 use super::open_claim::OpenClaim;
 

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use crate::event::{Event, Tally};
-use crate::outbox::{Batch, ClaimScope};
+use crate::outbox::claim::{Batch, ClaimScope};
 use crate::policy::Settlement;
 
 use super::key_queues::KeysLeft;

@@ -26,7 +26,10 @@ use crate::config::Settings;
 use crate::error::{Error, Result};
 use crate::event::Tally;
 use crate::event::last_error::MissingConfirm;
-use crate::outbox::{Announcement, Batch, ClaimRequest, ClaimResult, ClaimScope, Lease, Settled, Store};
+use crate::outbox::claim::{Batch, ClaimRequest, ClaimScope, Lease};
+use crate::outbox::inspect::Announcement;
+use crate::outbox::settle::SettleResult;
+use crate::outbox::store::{ClaimResult, Store};
 use crate::publisher::{JobResult, State, blocked, lost};
 
 use super::Stop;
@@ -471,7 +474,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
 
     /// Ends a claim that has committed or failed, and updates the counts. Any confirm that did not reach the table is
     /// kept in memory, to be written later.
-    fn end_claim(&mut self, claim: OpenClaim<T>, result: Result<Timed<Settled>>) {
+    fn end_claim(&mut self, claim: OpenClaim<T>, result: Result<Timed<SettleResult>>) {
         debug_assert!(
             claim.is_committing() || claim.lost().is_some(),
             "a claim ends by its commit or its loss"

@@ -8,7 +8,8 @@ use crate::config::Settings;
 use crate::diagnosis::split;
 use crate::error::Result;
 use crate::event::Outcome;
-use crate::outbox::{Outbox, Store};
+use crate::outbox::claimer::Claimer;
+use crate::outbox::store::Store;
 use crate::publisher::{CLOSE_MAX, JobId, JobResult, State};
 
 use super::admission::Admission;
@@ -26,7 +27,7 @@ const PROBE_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// The connections to both servers, and all that is remembered between drains. The simulation replaces the servers with
 /// models through the two type parameters.
-pub(super) struct Engine<T: Store = Outbox, B: Connector = RabbitMq> {
+pub(super) struct Engine<T: Store = Claimer, B: Connector = RabbitMq> {
     pub(super) config: Settings,
     pub(super) table: T,
     pub(super) link: BrokerLink<B>,
@@ -52,7 +53,7 @@ impl Engine {
         for mistake in crate::route::mistakes(&config.routing) {
             mistake.log();
         }
-        Self::on(Outbox::with(&config), RabbitMq, config)
+        Self::on(Claimer::with(&config), RabbitMq, config)
     }
 
     /// Implements [`Relay::probe_broker`](super::Relay::probe_broker).

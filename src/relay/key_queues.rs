@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 
 use crate::config::OnDead;
 use crate::event::Row;
-use crate::outbox::Chain;
+use crate::outbox::claim::Chain;
 use crate::policy::{self, Settlement};
 
 /// A queue of claimed events. The events are boxed, so that the memory of each is freed as soon as its outcome is

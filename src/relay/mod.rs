@@ -72,7 +72,10 @@ use crate::config::Settings;
 use crate::error::{Error, Server};
 use crate::event::Tally;
 use crate::outbox::Outbox;
+use crate::outbox::inspect::stay_visible;
 use crate::outbox::operate::erase::Cue;
+use crate::outbox::operate::may_hide_rows;
+use crate::outbox::table::advice::quick_findings;
 use crate::source::Mover;
 
 pub use crate::error::finding::{Finding, State};
@@ -176,7 +179,7 @@ impl Tick {
 /// events. A host of `tick` or `drain` gets them from [`outbox().advice()`](Outbox::advice). It deletes old events with
 /// [`Outbox::purge`]; only a `retention` of zero works in all four ways.
 ///
-/// All four ways erase the payloads of finished [secret](crate::message::SECRET) events. `spawn` and `run` do so about
+/// All four ways erase the payloads of finished [secret](crate::NewEvent::secret) events. `spawn` and `run` do so about
 /// twice a minute, on one more database session, and the others before they return.
 ///
 /// If every exchange of the routes is missing, a new `spawn` or `run` holds their events back, while repeated calls of
@@ -219,7 +222,7 @@ impl Relay {
 
     /// Returns the relay's [`Outbox`], with which an operator lists, retries, skips and purges events.
     pub fn outbox(&mut self) -> &mut Outbox {
-        &mut self.engine.table
+        &mut self.engine.table.outbox
     }
 
     /// Returns the object that moves rows from source tables into the outbox, or `None` if no source is configured.
@@ -301,7 +304,7 @@ impl Relay {
         // Other relays may wait on the caller's signal, and each clone gets every nudge.
         let stop = &stop.clone();
         let _wake_up = self.wake_up(stop);
-        let _erasing = Eraser::start(&self.engine.config, &self.engine.table);
+        let _erasing = Eraser::start(&self.engine.config, &self.engine.table.outbox);
         let mut total = Tally::default();
         let mut next_poll = Instant::now();
         let mut has_checked_setup = false;
@@ -351,7 +354,7 @@ impl Relay {
         }
 
         // An error is ignored here, because the next tick meets and reports the same error.
-        if let Some(Ok(findings)) = self.outbox().lend_pool_and_wait(Outbox::findings, || stop.requested()) {
+        if let Some(Ok(findings)) = self.outbox().lend_pool_and_wait(quick_findings, || stop.requested()) {
             self.engine.report.found(subject::TABLE, findings);
         }
         let was_search_slow = self.walk.take_was_slow();
@@ -372,9 +375,9 @@ impl Relay {
         }
         if self.engine.admission.is_working() {
             // An error is ignored here, because a tick reports it once the broker is back.
-            self.outbox().lend_pool_and_wait(Outbox::stay_visible, || stop.requested());
+            self.outbox().lend_pool_and_wait(stay_visible, || stop.requested());
         } else {
-            self.engine.table.cues.give(Cue::NoSession);
+            self.outbox().pool.cues.give(Cue::NoSession);
         }
     }
 
@@ -388,7 +391,7 @@ impl Relay {
             self.wait_in_steps(stop, earliest, |until| stop.wait_until(until));
         } else if let Some(retention) = self.engine.config.retention {
             let alive = || self.engine.report.emit(Happening::Alive);
-            self.retention.purge(&mut self.engine.table, retention, stop, next, alive);
+            self.retention.purge(&mut self.engine.table.outbox, retention, stop, next, alive);
         }
 
         let is_woken = self.wait_in_steps(stop, next, |until| stop.wait_for_nudge(until));
@@ -469,7 +472,7 @@ impl Relay {
         let tick = self
             .tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| tick.more && !engine.limits.are_reached());
         if tick.has_trouble_at(Server::Broker) {
-            self.engine.table.cues.give(Cue::NoSession);
+            self.outbox().pool.cues.give(Cue::NoSession);
         }
         self.erase(&tick, stop, until);
         tick
@@ -483,7 +486,7 @@ impl Relay {
         let stop = stop.alias();
         let overtime = self.engine.config.grace / 2;
         let is_cancelled = move || stop.requested() || until.is_some_and(|until| until.elapsed() > overtime);
-        self.eraser.erase_now(&mut self.engine.table, is_cancelled);
+        self.eraser.erase_now(&mut self.engine.table.outbox, is_cancelled);
     }
 
     /// Publishes events until none is due, and retries after transient errors and after a rejected login at the
@@ -514,7 +517,7 @@ impl Relay {
             return tick;
         }
 
-        let look = |outbox: &mut Outbox| outbox.may_hide_rows(&["select", "update"]);
+        let look = |outbox: &mut Outbox| may_hide_rows(outbox, &["select", "update"]);
         match self.outbox().lend_pool_and_wait(look, || stop.requested() || Instant::now() >= until) {
             Some(result) => tick.trouble = result.err().map(Trouble::new),
             None if stop.requested() => tick.stopped = true,

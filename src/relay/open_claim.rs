@@ -25,7 +25,9 @@ use crate::confirm::Receipt;
 use crate::error::{Error, Result};
 use crate::event::{Outcome, Reason, Row, Version};
 use crate::message::Message;
-use crate::outbox::{Batch, ClaimResult, ClaimScope, Lease, Settled, Store, confirms};
+use crate::outbox::claim::{Batch, ClaimScope, Lease};
+use crate::outbox::settle::{SettleResult, confirms};
+use crate::outbox::store::{ClaimResult, Store};
 use crate::policy::{self, Settlement};
 use crate::publisher::{Job, JobId};
 
@@ -183,7 +185,7 @@ impl<T: Store> OpenClaim<T> {
         &mut self,
         table: &mut T,
         deadline: Instant,
-    ) -> Option<Result<Timed<Settled>>> {
+    ) -> Option<Result<Timed<SettleResult>>> {
         let ClaimState::Committing(task) = &mut self.state else { return None };
         table.wait_for_settle(task, deadline)
     }

@@ -8,7 +8,7 @@ use super::engine::Engine;
 use crate::diagnosis::{broker, durability};
 use crate::error::Result;
 use crate::error::finding::State;
-use crate::outbox::Outbox;
+use crate::outbox::inspect::durability;
 
 /// Asks both servers, on the relay's own connections. A check that fails is not repeated, so that it cannot slow every
 /// poll.
@@ -35,7 +35,7 @@ fn check_exchanges(engine: &mut Engine) -> Result<()> {
 }
 
 fn check_durability(engine: &mut Engine, stop: &Stop) -> Result<()> {
-    if let Some(facts) = engine.table.lend_pool_and_wait(Outbox::durability, || stop.requested()) {
+    if let Some(facts) = engine.table.outbox.lend_pool_and_wait(durability, || stop.requested()) {
         for finding in durability::findings(&facts?) {
             if finding.state != State::Ok {
                 finding.log();

@@ -1,6 +1,7 @@
 //! Names an old snapshot in the log when it slows the relay's searches.
 
 use crate::outbox::Outbox;
+use crate::outbox::operate::snapshot_holders;
 
 use super::Stop;
 use super::engine::Engine;
@@ -24,9 +25,11 @@ impl SnapshotLog {
 
         // A younger snapshot may be that of another relay's claim, which waits for its confirms.
         let age_min = engine.config.publish_timeout;
-        let query = move |outbox: &mut Outbox| outbox.snapshot_holders(age_min, TRANSACTIONS_MIN);
+        let query = move |outbox: &mut Outbox| snapshot_holders(outbox, age_min, TRANSACTIONS_MIN);
         // An error is ignored, because the relay works without this query, and `outboxd check` reports the error.
-        let Some(Ok(holders)) = engine.table.lend_pool_and_wait(query, || stop.requested()) else { return };
+        let Some(Ok(holders)) = engine.table.outbox.lend_pool_and_wait(query, || stop.requested()) else {
+            return;
+        };
 
         let is_gone = |named: &mut String| !holders.iter().any(|holder| holder.owner() == *named);
         if let Some(owner) = self.named.take_if(is_gone) {

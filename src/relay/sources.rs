@@ -91,7 +91,7 @@ impl Sources {
         let halt = Stop::new();
         let shared = Arc::clone(unsettled);
         let halts = [stop.clone(), halt.clone()];
-        let mut borrower = engine.table.lend_session();
+        let mut borrower = engine.table.outbox.lend_session();
         let task = borrower.lend_pool(move |outbox| {
             let is_halted = || halts.iter().any(Stop::requested);
             let moved = mover.move_rows(outbox, rows_max, &Flow::new(&shared, &is_halted));
@@ -115,7 +115,7 @@ impl Sources {
             {
                 // A role or a pooler may allow only one session. The drain then has to wait until the move has ended
                 // and freed its session.
-                may_drain = engine.table.open_session(|| stop.requested() || !task.is_empty());
+                may_drain = engine.table.outbox.open_session(|| stop.requested() || !task.is_empty());
                 if may_drain {
                     end = publish(engine, DrainMode::PollWhileMoving);
                     idle_since = Instant::now();
@@ -123,7 +123,7 @@ impl Sources {
             }
         };
 
-        engine.table.take_back_session(borrower);
+        engine.table.outbox.take_back_session(borrower);
         let (mover, moved) = finished?;
         self.mover = mover;
         self.record(engine, moved?);

@@ -9,6 +9,7 @@ use crate::diagnosis::{alerts, sources};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::Outbox;
+use crate::outbox::inspect::rehearse_claim;
 use crate::source::{Counting, grouped};
 
 use super::concurrency::DrainMode;
@@ -38,7 +39,7 @@ impl Relay {
     fn rehearse(&mut self, stop: &Stop) -> Result<()> {
         let checks_sources = self.mover().is_some() && self.is_inspection_due();
         let rehearse = move |outbox: &mut Outbox| {
-            outbox.rehearse_claim()?;
+            rehearse_claim(outbox)?;
             checks_sources.then(|| source_errors(outbox)).transpose()
         };
         if let Some(rehearsed) = self.outbox().lend_pool_and_wait(rehearse, || stop.requested()) {

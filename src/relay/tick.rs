@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use crate::clock;
 use crate::error::{Result, Server};
-use crate::outbox::Store;
+use crate::outbox::store::Store;
 use crate::publisher::State;
 
 use super::broker::{Connection, Connector};

@@ -35,7 +35,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::event::Tally;
-use crate::outbox::{Batch, ClaimScope, SPAN_MAX, ScanKind};
+use crate::outbox::claim::{Batch, ClaimScope, SPAN_MAX, ScanKind};
 use crate::source::UnsettledCount;
 
 use super::cursor::Cursor;

@@ -44,7 +44,9 @@ use std::time::Duration;
 use crate::config::Settings;
 use crate::config::TableName;
 use crate::error::Result;
-use crate::outbox::{Filter, Outbox, checkpoint, published};
+use crate::outbox::operate::report_hidden_rows;
+use crate::outbox::operate::{checkpoint, published};
+use crate::outbox::{Filter, Outbox};
 
 pub use rows::Rows;
 
@@ -186,7 +188,7 @@ impl Replay {
 pub(crate) fn open_outbox(settings: &Settings) -> Result<Outbox> {
     published::require_history(settings)?;
     let mut outbox = Outbox::with(settings);
-    outbox.report_hidden_rows(&["select"])?;
+    report_hidden_rows(&mut outbox, &["select"])?;
     Ok(outbox)
 }
 

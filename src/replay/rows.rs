@@ -75,6 +75,8 @@ mod tests {
         assert_ne!(of(rows(&[1, 2])), of(rows(&[2])));
         assert_eq!(of(rows(&[1, 2]).named("a")), of(rows(&[2]).named("a")));
         assert_ne!(of(rows(&[2]).named("a")), of(rows(&[2]).named("b")));
+        let by_cause = Filter { cause: Some(crate::event::Reason::Nacked), ..Filter::default() };
+        assert_ne!(rows(&[2]).selection(&by_cause), of(rows(&[2])));
         assert_ne!(of(rows(&[])), Filter::default().selection([]));
     }
 }

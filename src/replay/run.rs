@@ -15,10 +15,11 @@ use crate::error::{Error, Kind, Result, Server};
 use crate::event::Outcome;
 use crate::event::Reason;
 use crate::message::SHORT_STRING_MAX;
-use crate::outbox::checkpoint::{Checkpoint, CheckpointStore, RENEWAL};
+use crate::outbox::operate::checkpoint::{Checkpoint, CheckpointStore, RENEWAL};
+use crate::outbox::operate::listed;
 use crate::outbox::operate::named::rows_of;
-use crate::outbox::published::{self, Span};
-use crate::outbox::{Filter, Outbox, Reference, Status, listed};
+use crate::outbox::operate::published::{self, Span};
+use crate::outbox::{Filter, Outbox, Reference, Status};
 use crate::publisher::{self, CLOSE_MAX, Job, JobId, JobResult, NodeOrder, QueueCounts, Session, State};
 
 /// If the replay has a list of row ids, it looks them up in batches of this size.

@@ -2,8 +2,8 @@
 //! I/O.
 
 use super::{Replay, Rows, Stopped};
-use crate::outbox::checkpoint::Checkpoint;
-use crate::outbox::published::Span;
+use crate::outbox::operate::checkpoint::Checkpoint;
+use crate::outbox::operate::published::Span;
 
 /// For this many seconds after a replay began, a resumed run assumes that the messages in the queue came from that
 /// replay, and so accepts a queue that is not empty.

@@ -49,6 +49,7 @@
 //!   `index` and `tokens`. `newest` builds the events of rows that were sent. `adopt` proposes a `[[source]]` for a
 //!   table.
 
+#[cfg(feature = "cli")]
 pub(crate) mod adopt;
 mod batch;
 mod batch_size;

@@ -79,7 +79,7 @@ impl Mover {
             |moved: &Moved| moved.rows < rows_max && began.elapsed() < MOVING_MAX && !flow.is_halted();
         loop {
             let looked_up_at = Instant::now();
-            let TakenSession { mut pooled, result: tables } = outbox.take_session(|pooled| {
+            let TakenSession { mut pooled, result: tables } = outbox.pool.take_session(|pooled| {
                 pooled.session.ensure_writable()?;
                 self.find_tables(pooled, &config)
             })?;

@@ -185,7 +185,7 @@ pub(super) fn each_table(
     let mut surveys = Vec::new();
     for source in sources {
         let TakenSession { mut pooled, result: tables } =
-            outbox.take_session(|pooled| SourceTable::all(pooled, &config, source, |_| false))?;
+            outbox.pool.take_session(|pooled| SourceTable::all(pooled, &config, source, |_| false))?;
         let name = source.get("table").unwrap_or_default().into();
         let mut survey = Survey { name, pending: Some(0), late: Some(0), ..Survey::default() };
         let idle = are_idle(&mut pooled, &tables.iter().collect::<Vec<_>>())?;

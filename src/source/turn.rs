@@ -17,8 +17,8 @@ use super::refusals;
 use super::transaction::Access;
 use crate::error::Error;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::row_security;
 use crate::outbox::sql::{ClientExt, bigint, columns, source, values};
+use crate::outbox::table::row_security;
 
 /// A turn lists at most this many rows. Each takes about 100 bytes of memory.
 pub(super) const LISTED_MAX: usize = 40_000;

@@ -2,10 +2,21 @@
 
 use std::time::Instant;
 
+use crate::config::Settings;
 use crate::error::Result;
-use crate::outbox::{
-    self, ClaimRequest, ClaimResult, ClaimScope, Expected, Left, Outbox, SPAN_MAX, ScanKind,
-};
+use crate::outbox::claim::{ClaimRequest, ClaimScope, Expected, NotClaimedReason, SPAN_MAX, ScanKind};
+use crate::outbox::store::ClaimResult;
+use crate::outbox::{self, claimer};
+
+/// Takes claims on one table, and keeps its database sessions between them.
+pub struct Claimer(pub(super) claimer::Claimer);
+
+impl Claimer {
+    /// Makes a claimer, which connects at its first claim.
+    pub fn with(settings: &Settings) -> Self {
+        Self(claimer::Claimer::with(settings))
+    }
+}
 
 /// The part of the table in which a claim looks for due events.
 #[derive(Debug, Clone)]
@@ -22,7 +33,7 @@ pub enum Scope {
 #[derive(Debug)]
 pub struct Claim {
     /// The claim's transaction, unless the claim took no event.
-    pub(super) open: Option<outbox::Claim>,
+    pub(super) open: Option<outbox::claim::Claim>,
     /// The row ids of the claimed events, in ascending order.
     pub ids: Vec<i64>,
     /// The claimed events that have an ordering key, grouped by key.
@@ -50,8 +61,8 @@ pub struct Chain {
 ///
 /// # Errors
 /// The database cannot be reached, or rejects the claim.
-pub fn claim(outbox: &mut Outbox, scope: &Scope) -> Result<Claim> {
-    let batch_rows = outbox.config.batch_rows;
+pub fn claim(Claimer(claimer): &mut Claimer, scope: &Scope) -> Result<Claim> {
+    let batch_rows = claimer.outbox.config.batch_rows;
     let scope = match scope.clone() {
         Scope::After(after) => ClaimScope::Span {
             scan: ScanKind::Pass,
@@ -63,11 +74,10 @@ pub fn claim(outbox: &mut Outbox, scope: &Scope) -> Result<Claim> {
         Scope::Keys(keys) => ClaimScope::Keys(keys),
         Scope::Events(event_ids) => ClaimScope::Events(event_ids),
     };
-    let ClaimResult { claim, batch } =
-        outbox.claim_batch(ClaimRequest::new(scope, batch_rows, Instant::now()))?;
+    let ClaimResult { claim, batch } = claimer.claim(ClaimRequest::new(scope, batch_rows, Instant::now()))?;
 
     let chains = batch.chains.into_iter();
-    let not_found = batch.left.into_iter().filter(|event| event.reason == Left::NotFound);
+    let not_found = batch.left.into_iter().filter(|event| event.reason == NotClaimedReason::NotFound);
     Ok(Claim {
         open: claim,
         ids: batch.events.iter().map(|row| row.event.id).collect(),

@@ -76,7 +76,7 @@ pub fn amqp_url(text: &str) {
                 shows_no_secret(&described);
                 shows_no_secret(&format!("{login:?}"));
             }
-            publisher::cut_off(text);
+            publisher::heartbeat_timeout(text);
         }
     }
 }

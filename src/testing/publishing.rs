@@ -107,6 +107,6 @@ fn internal_job(job: Job) -> publisher::Job {
     };
     let mut internal =
         publisher::Job::new(JobId { claim: job.number.into(), row: job.number.into() }, message);
-    internal.alone = job.alone;
+    internal.isolated = job.alone;
     internal
 }

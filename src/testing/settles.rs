@@ -2,11 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use super::claims::Claim;
+use super::claims::{Claim, Claimer};
 use crate::confirm::{Ledger, Receipt, Verdict};
 use crate::error::{Error, Result};
 use crate::event::{Tally, Version};
-use crate::outbox::{LateConfirm, Outbox, Store, Unsettled, write_confirms};
+use crate::outbox::claimer;
+use crate::outbox::settle::{LateConfirm, RejectedRow, write_confirms};
+use crate::outbox::store::Store;
 use crate::policy::Settlement;
 
 /// The result of [`settle`].
@@ -69,12 +71,17 @@ pub fn published() -> Settlement {
 ///
 /// # Errors
 /// The claim is lost.
-pub fn settle(outbox: &mut Outbox, claim: Claim, settlements: Vec<(i64, Settlement)>) -> Result<Settled> {
+pub fn settle(
+    Claimer(claimer): &mut Claimer,
+    claim: Claim,
+    settlements: Vec<(i64, Settlement)>,
+) -> Result<Settled> {
     let Some(claim) = claim.open else { return Ok(Settled::default()) };
-    let mut settling = Outbox::begin_settle(claim, settlements);
+    let mut settling = claimer::Claimer::begin_settle(claim, settlements);
     // This loop is bounded, because the database session has its own deadline.
     let settled = loop {
-        if let Some(result) = outbox.wait_for_settle(&mut settling, Instant::now() + Duration::from_secs(1)) {
+        if let Some(result) = claimer.wait_for_settle(&mut settling, Instant::now() + Duration::from_secs(1))
+        {
             break result?.value;
         }
     };
@@ -86,18 +93,18 @@ pub fn settle(outbox: &mut Outbox, claim: Claim, settlements: Vec<(i64, Settleme
 ///
 /// # Errors
 /// The database cannot be reached, or rejects every update.
-pub fn settle_late(outbox: &mut Outbox, confirms: &[Confirm]) -> Result<SettledLate> {
+pub fn settle_late(Claimer(claimer): &mut Claimer, confirms: &[Confirm]) -> Result<SettledLate> {
     let late_confirm = |confirm: &Confirm| LateConfirm {
         row: confirm.row,
         receipt: receipt(),
         version: Version { identity: 0, retried: confirm.retried.clone() },
         since: confirm.since,
     };
-    let late = write_confirms(outbox, &Vec::from_iter(confirms.iter().map(late_confirm)))?;
+    let late = write_confirms(&mut claimer.outbox, &Vec::from_iter(confirms.iter().map(late_confirm)))?;
     Ok(SettledLate { written: late.written, rejected: rejected(late.refused), pending: late.open })
 }
 
-fn rejected(rows: Vec<Unsettled>) -> Vec<Rejected> {
+fn rejected(rows: Vec<RejectedRow>) -> Vec<Rejected> {
     rows.into_iter().map(|it| Rejected { row: it.row, error: it.error, alone: it.alone }).collect()
 }
 

@@ -42,8 +42,8 @@ const PATCHES: &[(&str, &str, &str)] = &[
     (
         "publisher/mod.rs",
         "let is_suspect = policy::is_suspect(event);",
-        r#"if crate::defect("resends-alone") && policy::goes_alone(event) {
-            return Self { alone: true, ..Self::new(JobId { claim, row: event.id }, message) };
+        r#"if crate::defect("resends-alone") && last_error::unconfirmed_in_a_row(event.last_error.as_deref()) > 0 {
+            return Self { isolated: true, ..Self::new(JobId { claim, row: event.id }, message) };
         }"#,
     ),
     (
@@ -123,9 +123,9 @@ const PATCHES: &[(&str, &str, &str)] = &[
         "fn write_unclaimed(&mut self, settlements: &[(i64, Settlement)]);",
     ),
     (
-        "outbox/store.rs",
+        "outbox/claimer.rs",
         "type Settling = Settling;",
-        "fn write_unclaimed(&mut self, settlements: &[(i64, Settlement)]) { self.unclaimed(settlements) }",
+        "fn write_unclaimed(&mut self, settlements: &[(i64, Settlement)]) { self.outbox.unclaimed(settlements) }",
     ),
     (
         "outbox/settle/mod.rs",

@@ -21,7 +21,7 @@ fn build_application() -> TempDir {
         edition = '2024'
 
         [dependencies]
-        outboxd.path = {:?}
+        outboxd = {{ path = {:?}, default-features = false, features = ['tls'] }}
         r2d2 = '0.8'
         serde_json = '1'
 

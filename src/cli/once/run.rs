@@ -14,7 +14,9 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server, item};
 use crate::event::Tally;
 use crate::monitoring::Figures;
-use crate::outbox::{Backlog, Outbox, are_many_scheduled, sample_backlog};
+use crate::outbox::operate::backlog::{are_many_scheduled, sample_backlog};
+use crate::outbox::table::advice;
+use crate::outbox::{Backlog, Outbox};
 use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::source::{Mover, grouped};
 
@@ -185,7 +187,7 @@ fn read_backlog(
     lock(run).backlog = Some(backlog.clone());
     if !options.json {
         if let Ok(backlog) = &backlog {
-            let note = events::backoff_note(outbox, &backlog);
+            let note = events::backoff_note(outbox, backlog);
             lock(run).backoff_note = note.to_string();
         }
     }
@@ -199,7 +201,7 @@ fn inspect_table(
     of_sources: &[Finding],
     run: &Mutex<RunSummary>,
 ) {
-    let findings = match outbox.findings() {
+    let findings = match advice::quick_findings(outbox) {
         Ok(findings) => findings,
         Err(error) => return log::debug!("{error}"),
     };

@@ -19,9 +19,10 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::error::remedy::Remedy;
 use crate::outbox::operate::PURGE_GRANT;
-use crate::outbox::{
-    ChangeScope, Changes, Filter, Listed, Outbox, Reference, Retry, ShouldContinue, Skip, Status,
-};
+use crate::outbox::operate::erased_among;
+use crate::outbox::operate::report_hidden_rows;
+use crate::outbox::operate::{ChangeScope, ShouldContinue};
+use crate::outbox::{Changes, Filter, Listed, Outbox, Reference, Retry, Skip, Status};
 use crate::shell;
 
 /// A command spends about this long at most on counting its events, to get a total for the progress line.
@@ -112,7 +113,7 @@ pub(super) fn perform<'a>(
     mut filter: Filter,
     change: impl Fn(&mut Outbox, Filter, ChangeScope, bool, ShouldContinue<'_>) -> Result<Changes>,
 ) -> Result<Performed<'a>> {
-    outbox.report_hidden_rows(verb.privileges())?;
+    report_hidden_rows(outbox, verb.privileges())?;
     let scope = ChangeScope::begin(outbox, &filter, verb.grant())?;
     let mut names = filter::resolve(outbox, &mut filter)?;
     let rows: BTreeSet<i64> = filter
@@ -152,7 +153,7 @@ pub(super) fn perform<'a>(
     }
 
     let erased = match verb {
-        Verb::Retry => outbox.erased_among(named.undone.iter().map(|event| event.id))?,
+        Verb::Retry => erased_among(outbox, named.undone.iter().map(|event| event.id))?,
         Verb::Skip | Verb::Purge => BTreeSet::new(),
     };
 

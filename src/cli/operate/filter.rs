@@ -12,7 +12,9 @@ use crate::cli::flags::{duration_in, settings, switch, valued};
 use crate::cli::print;
 use crate::error::{Error, Kind};
 use crate::event::{Reason, last_error};
-use crate::outbox::{Filter, List, Outbox, Reference, Status, When, listed};
+use crate::outbox::operate::listed;
+use crate::outbox::operate::named;
+use crate::outbox::{Filter, List, Outbox, Reference, Status, When};
 use crate::route::Pattern;
 
 /// Adds the flags for the database settings, and for the settings named in `extra`.
@@ -124,7 +126,7 @@ fn are_confusable(row: i64, event_id: i64) -> bool {
 /// Looks up the ids that the user typed, and adds the matching row ids to `filter.events`.
 pub(super) fn look_up(outbox: &mut Outbox, filter: &mut Filter) -> crate::error::Result<Resolved> {
     let names: Vec<String> = filter.events.iter().map(ToString::to_string).collect();
-    let rows = outbox.named(&names)?;
+    let rows = named::named(outbox, &names)?;
     // The typed ids stay in the filter, for two reasons: they distinguish rows that share a row id, and a filter with
     // an empty `events` would match every event.
     filter.events.extend(rows.concat().into_iter().map(Reference::Row));

@@ -9,6 +9,7 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
 use crate::cli::print;
 use crate::error::Error;
+use crate::outbox::operate::report_hidden_rows;
 use crate::outbox::{self, Outbox};
 
 /// The number of events that are listed if `--limit` is not given.
@@ -27,7 +28,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn list(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Error> {
-    outbox.report_hidden_rows(&["select"])?;
+    report_hidden_rows(outbox, &["select"])?;
     let mut filter = filter::read(matches);
     let missing = filter::look_up(outbox, &mut filter)?.missing;
     let _errors = print::Last::new(|| {

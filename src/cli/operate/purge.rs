@@ -13,8 +13,9 @@ use crate::cli::flags::examples;
 use crate::cli::layout::Line;
 use crate::config::settings::form::ambiguous_age;
 use crate::error::{Error, Kind};
+use crate::outbox::operate::PURGEABLE;
 use crate::outbox::operate::purge_by_retention;
-use crate::outbox::{self, Outbox, PURGEABLE, Status};
+use crate::outbox::{self, Outbox, Status};
 use crate::text;
 
 pub(super) fn command() -> Command {
@@ -72,7 +73,7 @@ pub(super) fn purge(
             if is_by_retention {
                 purge_by_retention(outbox, &purge, scope, should_continue)
             } else {
-                outbox::purge(outbox, &purge, scope, should_continue)
+                outbox::operate::purge(outbox, &purge, scope, should_continue)
             }
         })?;
 

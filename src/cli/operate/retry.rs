@@ -13,7 +13,8 @@ use crate::cli::flags::{examples, switch, valued};
 use crate::cli::layout::Line;
 use crate::cli::print;
 use crate::error::Error;
-use crate::outbox::{self, Changes, Deadline, Filter, Outbox, RETRYABLE, Status, When};
+use crate::outbox::operate::RETRYABLE;
+use crate::outbox::{self, Changes, Deadline, Filter, Outbox, Status, When};
 use crate::text;
 
 const ABOUT_SKIPPED: &str = "\
@@ -82,7 +83,7 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
         filter.clone(),
         |outbox, filter, scope, dry_run, should_continue| {
             let retry = outbox::Retry { filter, deadline, rate, limit, dry_run };
-            outbox::retry(outbox, &retry, scope, should_continue)
+            outbox::operate::retry(outbox, &retry, scope, should_continue)
         },
     )?;
     let changes = &retried.changes;

@@ -18,6 +18,9 @@ use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::event::Headers;
 use crate::message::{Message, parse_exactly};
+use crate::outbox::operate::erased_among;
+use crate::outbox::operate::named;
+use crate::outbox::operate::report_hidden_rows;
 use crate::outbox::{self, Outbox, Reference, Shown, Standing, Status};
 use crate::route::RouteTable;
 use crate::shell;
@@ -67,11 +70,11 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatches) -> Result<Exit, Error> {
-    outbox.report_hidden_rows(&["select"])?;
+    report_hidden_rows(outbox, &["select"])?;
     let other_routes = events::compare_with_relays(outbox)?;
     let name: String = filter::one(matches, "show_id").unwrap_or_default();
     let payload = matches.get_flag("payload");
-    let rows = outbox.named(std::slice::from_ref(&name))?.concat();
+    let rows = named::named(outbox, std::slice::from_ref(&name))?.concat();
     let first = match rows.first() {
         Some(&id) => outbox.show(&outbox::Show { event: Reference::Row(id), payload })?,
         None => None,
@@ -103,7 +106,7 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatch
     };
 
     // The answer only chooses the advice, so damaged headers must not fail the command.
-    let erased = outbox.erased_among(shown.standing.dead_row()).unwrap_or_default();
+    let erased = erased_among(outbox, shown.standing.dead_row()).unwrap_or_default();
     let mut why = shown.standing.explanation_beside(Some(outbox.table()), &erased);
     if let Some(id) = retryable_backoff(&shown) {
         let retry = shell::outboxd("retry", outbox.table()).flag("--id", shell::row(id));

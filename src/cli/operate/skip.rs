@@ -11,7 +11,8 @@ use crate::cli::layout::Line;
 use crate::cli::print;
 use crate::diagnosis;
 use crate::error::Error;
-use crate::outbox::{self, Changes, Filter, Outbox, SKIPPABLE, Status};
+use crate::outbox::operate::SKIPPABLE;
+use crate::outbox::{self, Changes, Filter, Outbox, Status};
 use crate::source::Counting;
 
 const RELAYS_GO_ON: &str =
@@ -66,7 +67,7 @@ pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
         |outbox, filter, scope, dry_run, should_continue| {
             let reason = filter::one(matches, "reason");
             let skip = outbox::Skip { filter, head_only, reason, limit, dry_run };
-            outbox::skip(outbox, &skip, scope, should_continue)
+            outbox::operate::skip(outbox, &skip, scope, should_continue)
         },
     )?;
 

@@ -6,7 +6,9 @@ use super::{BrokerView, DatabaseView, Overview, blocking_reason};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::{Error, Result};
-use crate::outbox::{BlockedKey, BlockedKeys, DEPTH_MAX, OldSnapshot, RefusalGroup, Refusals};
+use crate::outbox::operate::DEPTH_MAX;
+use crate::outbox::operate::refusals::{RefusalGroup, Refusals};
+use crate::outbox::{BlockedKey, BlockedKeys, OldSnapshot};
 use crate::publisher::{Alarms, BrokerInfo};
 use crate::source::{Survey, grouped};
 

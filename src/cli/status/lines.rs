@@ -10,10 +10,9 @@ use crate::diagnosis::alerts;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::error::{Error, Result};
-use crate::outbox::{
-    Backlog, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, RefusalGroup, Refusals, ServerInfo,
-    with_new_causes,
-};
+use crate::outbox::operate::refusals::{RefusalGroup, Refusals};
+use crate::outbox::operate::{DEPTH_MAX, KEYS_MAX, with_new_causes};
+use crate::outbox::{Backlog, BlockedKey, BlockedKeys, ServerInfo};
 use crate::publisher::Alarms;
 use crate::source::{Survey, grouped};
 use crate::{shell, text};

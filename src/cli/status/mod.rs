@@ -14,9 +14,12 @@ use crate::diagnosis::{self, alerts, events};
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::error::{Error, Result};
+use crate::outbox::operate::alert_facts::AlertFacts;
+use crate::outbox::operate::refusals::Refusals;
+use crate::outbox::operate::snapshot_holders;
+use crate::outbox::table::advice;
 use crate::outbox::{
-    self, AlertFacts, Backlog, BlockedKey, BlockedKeys, OldSnapshot, Outbox, Refusals, ServerInfo, Status,
-    StatusCount, Unfinished,
+    self, Backlog, BlockedKey, BlockedKeys, OldSnapshot, Outbox, ServerInfo, Status, StatusCount, Unfinished,
 };
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, ConnectedNode, Session};
 use crate::source::{Counting, Survey};
@@ -110,7 +113,7 @@ fn read_overview(config: &Settings, history: History) -> Overview {
 fn read_database(config: &Settings, broker: Option<&BrokerView>, history: History) -> Result<DatabaseView> {
     let mut outbox = Outbox::with(config);
     let server = outbox.server()?;
-    let mut findings = outbox.findings();
+    let mut findings = advice::quick_findings(&mut outbox);
     // Stop if a finding is an error. For example, the counts would be wrong if row-level security hid rows from this
     // role.
     if let Some(error) = findings.iter().flatten().find_map(Finding::to_error) {
@@ -120,8 +123,8 @@ fn read_database(config: &Settings, broker: Option<&BrokerView>, history: Histor
     // No figure depends on the routes, so they matter only if they show that the relay's configuration is missing.
     let other_routes = events::compare_with_relays(&mut outbox)?.filter(|other| other.are_unknown);
     let counts = count(&mut outbox, history);
-    let backlog = outbox::sample_backlog(&mut outbox)?;
-    let refusals = outbox::refusals(&mut outbox);
+    let backlog = outbox::operate::backlog::sample_backlog(&mut outbox)?;
+    let refusals = outbox::operate::refusals::refusals(&mut outbox);
     let full_queue =
         refusals.as_ref().ok().and_then(|refusals| events::full_queue(refusals, &config.amqp_url));
     let blocked = outbox.blocked_keys();
@@ -135,7 +138,8 @@ fn read_database(config: &Settings, broker: Option<&BrokerView>, history: Histor
 
     let could_send = broker.is_some_and(|broker| broker.alarms.is_ok()) && !server.read_only;
     let unattended = if could_send { events::unattended(&backlog, config) } else { None };
-    let snapshots = outbox.snapshot_holders(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
+    let snapshots =
+        snapshot_holders(&mut outbox, outbox::operate::SNAPSHOT_AGE, outbox::operate::SNAPSHOT_TRANSACTIONS);
 
     let late_after = alerts::usually_late_after(config);
     let sources = diagnosis::sources::survey(&mut outbox, Counting::PendingAndLate(late_after));

@@ -203,7 +203,7 @@ mod tests {
         let token = format!("e30.{}.c2ln", BASE64_URL_SAFE_NO_PAD.encode(format!("{{\"exp\":{exp_claim}}}")));
         let fixed = Secret::new(format!("amqp://:{token}@mq1:1,mq2/shop"));
         let printing = |text: &str| {
-            fixed.clone().with_named_command(format!("echo {text}").into(), "the password command".into())
+            fixed.clone().with_named_command(format!("echo {text}"), "the password command".into())
         };
         for (secret, expected) in [
             (fixed.clone(), None),

@@ -22,13 +22,13 @@ const PROBLEMS_MAX: usize = 50;
 pub(crate) struct Given {
     /// The name as it was written: `--batch-rows`, `OUTBOXD_BATCH_ROWS`, or `batch_rows` in a file and in
     /// code.
-    pub name: String,
+    pub(crate) name: String,
     /// The value as it was written.
-    pub value: String,
+    pub(crate) value: String,
     /// The place where the value was given.
-    pub origin: Origin,
+    pub(crate) origin: Origin,
     /// The file that a URL was read from, if that file is to be read again before each login.
-    pub file: Option<String>,
+    pub(crate) file: Option<String>,
 }
 
 impl Given {
@@ -108,11 +108,11 @@ impl Origin {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GivenRoute {
     /// The route's keys with their values.
-    pub entries: Vec<Given>,
+    pub(crate) entries: Vec<Given>,
     /// The route's position among the routes, counted from 1.
-    pub index: usize,
+    pub(crate) index: usize,
     /// The place where the route begins.
-    pub origin: Origin,
+    pub(crate) origin: Origin,
 }
 
 /// One error in the configuration. It is displayed as one line.

@@ -227,14 +227,13 @@ pub(crate) struct Batch {
 
 /// The events of one ordering key that a claim may send. Each is sent after the confirm of the event before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(alias = "KeyQueue")]
 pub(crate) struct Chain {
     /// The ordering key that the events share.
-    pub key: String,
+    pub(crate) key: String,
     /// The row ids of the events, in ascending order.
-    pub ids: Vec<i64>,
+    pub(crate) ids: Vec<i64>,
     /// True if the key has more unfinished or DEAD events after the ones in `ids`.
-    pub more: bool,
+    pub(crate) more: bool,
 }
 
 /// An event that was requested by its event id, and that a claim did not take.
@@ -243,13 +242,12 @@ pub(crate) struct LeftEvent {
     pub(crate) event_id: String,
     /// This is `None` if the event is missing, DEAD or unreadable.
     pub(crate) event_type: Option<String>,
-    pub(crate) reason: Left,
+    pub(crate) reason: NotClaimedReason,
 }
 
 /// The reason why a claim did not take an event that was requested by its event id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(alias = "NotClaimedReason")]
-pub(crate) enum Left {
+pub(crate) enum NotClaimedReason {
     /// No event has the requested event id.
     NotFound,
     /// The event is finished or DEAD, and will not be sent. The value is its status.

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use crate::error::Result;
 use crate::event::{Identity, Row};
-use crate::outbox::PooledSession;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::PendingCall;
+use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{self, ClientExt, values};
 
 /// The time between two keep-alive statements on a claim's session. The relay notices a lost claim within about this
@@ -37,7 +37,6 @@ pub(crate) enum Lease {
 /// An open transaction that has locked a batch of events. No other relay can send these events while the claim exists.
 ///
 /// Settling consumes the claim. If the claim is dropped instead, its session closes and the server releases the rows.
-#[doc(alias = "ClaimTransaction")]
 pub(crate) struct Claim {
     pub(in crate::outbox) pooled: PooledSession,
     /// The time just after the rows were locked.

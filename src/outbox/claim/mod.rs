@@ -16,6 +16,13 @@ pub(super) mod steps;
 pub(super) mod timeouts;
 mod unreadable;
 
+pub(crate) use batch::{
+    Batch, CHEAP_TIME, Chain, ClaimRequest, ClaimScope, ExcludedRows, Expected, FEW_EVENTS, Head, LeftEvent,
+    NotClaimedReason, PausedDestinations, SPAN_MAX, ScanKind, WriteProbe,
+};
+pub(crate) use destination::DestinationText;
+pub(crate) use lease::{Claim, Lease};
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -24,25 +31,36 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::event::Identity;
 
+use super::Outbox;
 use super::pool::{PooledSession, TakenSession};
 use super::sql::{self, ClientExt, values};
-use super::{ClaimResult, Outbox};
-use batch::{Batch, ClaimRequest, Purpose, WriteProbe};
+use super::store::ClaimResult;
+use batch::Purpose;
 use idle::IdlePolls;
-use lease::Claim;
 use queries::PostgresQueries;
 use steps::{Search, take};
 use timeouts::TimeoutLimit;
 
 const WHAT: &str = "claiming events";
 
-/// The request for a claim, with all that the outbox has learnt from earlier claims.
-struct ClaimTerms<'a> {
-    request: &'a ClaimRequest,
-    config: Arc<Settings>,
+/// What earlier claims have shown about the table, and later ones rely on.
+#[derive(Clone, Copy)]
+pub(crate) struct Estimates {
+    /// The number of rows that are likely to fit into `batch_bytes`.
     rows_fitting: usize,
     timeout_limit: TimeoutLimit,
+    /// Until this time, claims assume that few events are scheduled, and do not ask the server.
     few_scheduled_until: Instant,
+}
+
+impl Estimates {
+    pub(super) fn new() -> Self {
+        Self {
+            rows_fitting: usize::MAX,
+            timeout_limit: TimeoutLimit::NONE,
+            few_scheduled_until: Instant::now(),
+        }
+    }
 }
 
 /// The result of a claim on one session, with what that claim has learnt for later ones.
@@ -52,71 +70,69 @@ struct ClaimAttempt {
     idle_polls: IdlePolls,
 }
 
-impl Outbox {
-    /// Claims due events in a transaction that has a session to itself. Returns no [`Claim`] if the batch has no
-    /// events.
-    ///
-    /// If the process dies before the claim is settled, the server rolls the transaction back, and the rows are due
-    /// again.
-    pub(crate) fn claim_batch(&mut self, mut request: ClaimRequest) -> Result<ClaimResult<Claim>> {
-        let unfinished = identities(self, request.excluded.identities.keys().copied().collect())?;
-        let stale = request.excluded.drop_stale(&unfinished);
+/// Claims due events in a transaction that has a session to itself. Returns no [`Claim`] if the batch has no
+/// events. `estimates` is updated even if the claim fails, so that the lower limit after a timeout lasts.
+///
+/// If the process dies before the claim is settled, the server rolls the transaction back, and the rows are due
+/// again.
+pub(super) fn claim_batch(
+    outbox: &mut Outbox,
+    estimates: &mut Estimates,
+    mut request: ClaimRequest,
+) -> Result<ClaimResult<Claim>> {
+    let unfinished = identities(outbox, request.excluded.identities.keys().copied().collect())?;
+    let stale = request.excluded.drop_stale(&unfinished);
 
-        if request.purpose == Purpose::Send {
-            ahead::prepare(&mut self.pool, &request.scope);
-        }
-        let mut terms = ClaimTerms {
-            request: &request,
-            config: Arc::clone(&self.config),
-            rows_fitting: self.rows_fitting,
-            timeout_limit: self.timeout_limit,
-            few_scheduled_until: self.few_scheduled_until,
-        };
-        let taken = self.take_session(|pooled| claim_on_session(pooled, &mut terms));
-
-        // The lower limit after a timeout must last even if the claim has failed.
-        self.timeout_limit = terms.timeout_limit;
-        let TakenSession { mut pooled, result: attempt } = taken?;
-        let ClaimAttempt { mut batch, few_scheduled_until, idle_polls } = attempt;
-        self.timeout_limit = self.timeout_limit.after_success(batch.events.len());
-        pooled.idle_polls = idle_polls;
-        self.few_scheduled_until = few_scheduled_until;
-        self.rows_fitting = batch.rows_fitting;
-        batch.stale = stale;
-
-        if batch.events.is_empty() {
-            self.pool.idle.push(pooled);
-            return Ok(ClaimResult { claim: None, batch });
-        }
-        // More sessions help only with a backlog. A few events among many rows that cannot be sent are not a backlog.
-        if batch.more_after.is_some() && batch.wasted_rows == 0 {
-            self.preopen_sessions();
-        }
-        let mut claim = Claim::new(pooled, &batch.events);
-        if request.write_probe != WriteProbe::None {
-            claim.probe(request.write_probe)?;
-        }
-        Ok(ClaimResult { claim: Some(claim), batch })
+    if request.purpose == Purpose::Send {
+        ahead::prepare(&mut outbox.pool, &request.scope);
     }
+    let config = &outbox.config;
+    let TakenSession { mut pooled, result: attempt } =
+        outbox.pool.take_session(|pooled| claim_on_session(pooled, &request, config, estimates))?;
+    let ClaimAttempt { mut batch, few_scheduled_until, idle_polls } = attempt;
+    estimates.timeout_limit = estimates.timeout_limit.after_success(batch.events.len());
+    pooled.idle_polls = idle_polls;
+    estimates.few_scheduled_until = few_scheduled_until;
+    estimates.rows_fitting = batch.rows_fitting;
+    batch.stale = stale;
+
+    if batch.events.is_empty() {
+        outbox.pool.idle.push(pooled);
+        return Ok(ClaimResult { claim: None, batch });
+    }
+    // More sessions help only with a backlog. A few events among many rows that cannot be sent are not a backlog.
+    if batch.more_after.is_some() && batch.wasted_rows == 0 {
+        outbox.pool.preopen_sessions();
+    }
+    let mut claim = Claim::new(pooled, &batch.events);
+    if request.write_probe != WriteProbe::None {
+        claim.probe(request.write_probe)?;
+    }
+    Ok(ClaimResult { claim: Some(claim), batch })
 }
 
-/// Runs the steps of a claim on the session's thread. A timeout lowers the limit in `terms` at once, because the pool
-/// may repeat the claim on a new session.
-fn claim_on_session(pooled: &mut PooledSession, terms: &mut ClaimTerms<'_>) -> Result<ClaimAttempt> {
-    if terms.request.purpose == Purpose::Send {
+/// Runs the steps of a claim on the session's thread. A timeout lowers the limit in `estimates` at once, because the
+/// pool may repeat the claim on a new session.
+fn claim_on_session(
+    pooled: &mut PooledSession,
+    request: &ClaimRequest,
+    config: &Arc<Settings>,
+    estimates: &mut Estimates,
+) -> Result<ClaimAttempt> {
+    if request.purpose == Purpose::Send {
         pooled.session.ensure_writable()?;
     }
-    let rows_max = terms.rows_fitting.min(terms.timeout_limit.rows_max).min(terms.request.rows_max);
-    let mut search = Search::new(terms.request, &terms.config, terms.rows_fitting);
+    let rows_max = estimates.rows_fitting.min(estimates.timeout_limit.rows_max).min(request.rows_max);
+    let mut search = Search::new(request, config, estimates.rows_fitting);
     search.rows_max = rows_max;
 
     let statements = Arc::clone(&pooled.statements);
     let begun = pooled.begun.take();
     let round_trip = pooled.session.round_trip;
     let idle_polls = pooled.idle_polls;
-    let config = Arc::clone(&terms.config);
-    let request = terms.request.clone();
-    let few_scheduled_until = terms.few_scheduled_until;
+    let config = Arc::clone(config);
+    let request = request.clone();
+    let few_scheduled_until = estimates.few_scheduled_until;
 
     let began = Instant::now();
     let result = pooled.session.call_with_prepared(WHAT, move |client, prepared| {
@@ -130,7 +146,7 @@ fn claim_on_session(pooled: &mut PooledSession, terms: &mut ClaimTerms<'_>) -> R
 
     if let Err(error) = &result {
         let took = began.elapsed().saturating_sub(round_trip);
-        terms.timeout_limit = terms.timeout_limit.after_failure(rows_max, error, took);
+        estimates.timeout_limit = estimates.timeout_limit.after_failure(rows_max, error, took);
     }
     result
 }

@@ -291,7 +291,7 @@ mod tests {
 
     use super::*;
     use crate::event::Event;
-    use crate::outbox::Head;
+    use crate::outbox::claim::Head;
 
     /// A table whose rows are all due. The rows with the ids 2 and 3 have the ordering key `k`.
     #[derive(Default)]

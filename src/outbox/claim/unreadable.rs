@@ -23,7 +23,7 @@ use crate::outbox::table::ids::RENUMBER;
 /// This advice is stored in a row, so it has none of this process's flags.
 const ADVANCE: &str = "run outboxd init, which advances the sequence";
 
-use super::batch::{Batch, ClaimScope, Left, LeftEvent};
+use super::batch::{Batch, ClaimScope, LeftEvent, NotClaimedReason};
 use super::fetch::lossy;
 use super::order::{Locked, UnfinishedRow};
 use super::queries::{PostgresQueries, Reads, locked_reader};
@@ -191,8 +191,11 @@ impl ClaimQueries for BisectingQueries<'_> {
         let Bisected { rows: mut left, failed } =
             self.bisect(event_ids, |queries, event_ids| queries.why_not_claimed(event_ids))?;
         for (event_id, _) in failed {
-            let reason =
-                if self.unstorable.contains(&event_id) { Left::NotFound } else { Left::Locked(None) };
+            let reason = if self.unstorable.contains(&event_id) {
+                NotClaimedReason::NotFound
+            } else {
+                NotClaimedReason::Locked(None)
+            };
             left.push(LeftEvent { event_id, event_type: None, reason });
         }
         Ok(left)

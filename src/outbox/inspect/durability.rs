@@ -34,11 +34,9 @@ impl Inspector {
     }
 }
 
-impl Outbox {
-    pub(crate) fn durability(&mut self) -> Result<Durability> {
-        let settings = self.config.clone();
-        self.in_transaction(WHAT, move |client| read(client, &settings))
-    }
+pub(crate) fn durability(outbox: &mut Outbox) -> Result<Durability> {
+    let settings = outbox.config.clone();
+    outbox.in_transaction(WHAT, move |client| read(client, &settings))
 }
 
 fn read(client: &mut Client, settings: &Settings) -> QueryResult<Durability> {

@@ -20,10 +20,13 @@ use super::connect::session::{DatabaseSession, SessionOpener, within_limits};
 use super::sql::Capabilities;
 use super::table::QueryResult;
 
-pub(crate) use durability::Durability;
-pub(crate) use peers::{Announcement, Conditions, Likeness, Meeting, Peer, Peers, RelayFacts, StandBy};
+pub(crate) use durability::{Durability, durability};
+pub(crate) use peers::{
+    Announcement, Conditions, Likeness, Meeting, Peer, Peers, RelayFacts, StandBy, meet_peers, peers,
+    rehearse_claim, stay_visible,
+};
 pub(crate) use server::ServerFacts;
-pub(crate) use table::{Grants, Kind, Onlooker, Plan, Sees};
+pub(crate) use table::{EventKind, Grants, Onlooker, Plan, Sees};
 
 /// Inspects a PostgreSQL server and its outbox table. After a query fails, the next query opens a new session.
 pub(crate) struct Inspector {

@@ -8,10 +8,11 @@ use postgres::{Client, Row};
 
 use crate::config::Database;
 use crate::error::Result;
+use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
+use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 use crate::outbox::table::QueryResult;
-use crate::outbox::{Outbox, PooledSession};
 
 pub(super) const WHAT: &str = "looking for other relays";
 
@@ -143,43 +144,45 @@ pub(crate) struct Meeting {
     is_direct: bool,
 }
 
-impl Outbox {
-    /// Announces that this relay works, if the `conditions` are met. No other relay can begin to work between the check
-    /// and the announcement.
-    pub(in crate::outbox) fn meet(&mut self, own: &Announcement, conditions: &Conditions) -> Result<Meeting> {
-        let database = self.database.clone();
-        self.with_session(|pooled| pooled.meet(&database, own, conditions))
-    }
+/// Announces that this relay works, if the `conditions` are met. No other relay can begin to work between the check
+/// and the announcement.
+pub(crate) fn meet_peers(
+    outbox: &mut Outbox,
+    own: &Announcement,
+    conditions: &Conditions,
+) -> Result<Meeting> {
+    let database = outbox.config.database.clone();
+    outbox.with_session(|pooled| pooled.meet(&database, own, conditions))
+}
 
-    /// Returns the other relays, compared with `facts`, and announces nothing. A role that may not look finds none.
-    pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Peers> {
-        let table = quoted_table(&self.database.table);
-        self.with_session(|pooled| {
-            let (table, facts) = (table.clone(), facts.clone());
-            pooled.session.call(WHAT, move |client| {
-                let peers = look(client, &table, facts).map_err(|error| failure(WHAT, &error));
-                peers.or_else(|error| if error.is_transient() { Err(error) } else { Ok(Peers::default()) })
-            })
+/// Returns the other relays, compared with `facts`, and announces nothing. A role that may not look finds none.
+pub(crate) fn peers(outbox: &mut Outbox, facts: Vec<String>) -> Result<Peers> {
+    let table = quoted_table(&outbox.config.database.table);
+    outbox.with_session(|pooled| {
+        let (table, facts) = (table.clone(), facts.clone());
+        pooled.session.call(WHAT, move |client| {
+            let peers = look(client, &table, facts).map_err(|error| failure(WHAT, &error));
+            peers.or_else(|error| if error.is_transient() { Err(error) } else { Ok(Peers::default()) })
         })
-    }
+    })
+}
 
-    /// Makes sure that this relay has a session, because only a session makes it visible to other relays.
-    pub(crate) fn stay_visible(&mut self) -> Result<()> {
-        // Only a query shows whether the server has closed an idle session.
-        self.in_transaction("checking the database session", |_| Ok(()))
-    }
+/// Makes sure that this relay has a session, because only a session makes it visible to other relays.
+pub(crate) fn stay_visible(outbox: &mut Outbox) -> Result<()> {
+    // Only a query shows whether the server has closed an idle session.
+    outbox.in_transaction("checking the database session", |_| Ok(()))
+}
 
-    /// Begins a claim and rolls it back, without locking a row. This fails if the relay could not claim events.
-    pub(crate) fn rehearse_claim(&mut self) -> Result<()> {
-        let what = "checking that events could be claimed";
-        self.with_session(|pooled| {
-            pooled.session.ensure_writable()?;
-            let rehearsal = format!("{};\nrollback", pooled.statements.of(sql::claim::BEGIN));
-            pooled.session.call(what, move |client| {
-                client.batch_execute(&rehearsal).map_err(|error| failure(what, &error))
-            })
-        })
-    }
+/// Begins a claim and rolls it back, without locking a row. This fails if the relay could not claim events.
+pub(crate) fn rehearse_claim(outbox: &mut Outbox) -> Result<()> {
+    let what = "checking that events could be claimed";
+    outbox.with_session(|pooled| {
+        pooled.session.ensure_writable()?;
+        let rehearsal = format!("{};\nrollback", pooled.statements.of(sql::claim::BEGIN));
+        pooled
+            .session
+            .call(what, move |client| client.batch_execute(&rehearsal).map_err(|error| failure(what, &error)))
+    })
 }
 
 impl PooledSession {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use postgres::{Client, Row};
 
-use super::{Inspector, Kind};
+use super::{EventKind, Inspector};
 use crate::error::Result;
 use crate::outbox::claim::fetch::lossy;
 use crate::outbox::sql::{self, ClientExt, Statements, values};
@@ -14,7 +14,7 @@ use crate::outbox::table::{QueryResult, attempt};
 const UNFINISHED: &str = "'WAITING', 'FAILED'";
 const DEAD: &str = "'DEAD'";
 
-/// The sample that is grouped into [`Kind`]s has this many of the oldest events, and as many of the newest.
+/// The sample that is grouped into [`EventKind`]s has this many of the oldest events, and as many of the newest.
 const SAMPLE_ROWS: i64 = 5_000;
 
 /// The time limit of a search for unreadable rows. Unfinished events and DEAD events are searched separately, each with
@@ -39,7 +39,7 @@ impl Inspector {
     ///
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
-    pub(crate) fn kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
+    pub(crate) fn kinds(&mut self, kinds_max: usize) -> Result<Vec<EventKind>> {
         let statement = self.statements().of(sql::inspect::KINDS);
         let kinds_max = i64::try_from(kinds_max).unwrap_or(i64::MAX);
         let left_out = self.unreadable.clone();
@@ -106,9 +106,9 @@ impl UnreadableRows {
     }
 }
 
-fn kind(row: &Row) -> QueryResult<Kind> {
+fn kind(row: &Row) -> QueryResult<EventKind> {
     let count = |column: &str| Ok(u64::try_from(row.try_get::<_, i64>(column)?).unwrap_or(0));
-    Ok(Kind {
+    Ok(EventKind {
         event_type: lossy(row, "event_type")?.unwrap_or_default(),
         exchange: lossy(row, "exchange")?,
         routing_key: lossy(row, "routing_key")?,

@@ -25,18 +25,18 @@ const CLOCK_READINGS: usize = 3;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ServerFacts {
     /// The server's version, such as `15.18`.
-    pub version: String,
+    pub(crate) version: String,
     /// The major version, such as 15.
-    pub major: i32,
+    pub(crate) major: i32,
     /// The session's role.
-    pub role: String,
+    pub(crate) role: String,
     /// This is true if the server is a standby.
-    pub is_standby: bool,
+    pub(crate) is_standby: bool,
     /// The shortest round trip to the server that was measured.
-    pub round_trip: Duration,
+    pub(crate) round_trip: Duration,
     /// The number of seconds by which the server's clock is ahead of the local clock, or negative if it is behind. The
     /// value is accurate to half of `round_trip`.
-    pub clock_ahead_s: f64,
+    pub(crate) clock_ahead_s: f64,
 }
 
 impl Inspector {

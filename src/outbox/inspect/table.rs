@@ -7,6 +7,7 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 
 use super::Inspector;
+use crate::outbox::claim::WriteProbe;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::settle::probe::{PROBING, probe};
 use crate::outbox::sql::{
@@ -15,9 +16,9 @@ use crate::outbox::sql::{
 };
 use crate::outbox::table::QueryResult;
 use crate::outbox::table::advice::{self, Depth};
+use crate::outbox::table::row_security;
 use crate::outbox::table::sequence::{self, Sequence};
 use crate::outbox::table::{check, definition};
-use crate::outbox::{WriteProbe, row_security};
 
 /// The columns that a relay writes.
 const WRITTEN: &[&str] =
@@ -27,17 +28,17 @@ const WRITTEN: &[&str] =
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Grants {
     /// The schema that contains the table.
-    pub schema: String,
+    pub(crate) schema: String,
     /// This is true if the configured table name resolves to this table.
-    pub is_meant: bool,
+    pub(crate) is_meant: bool,
     /// The rows that row security lets the role see.
-    pub sees: Sees,
+    pub(crate) sees: Sees,
     /// The privileges that the role still needs to run a relay. The privilege to purge is not included.
-    pub missing: Vec<MissingGrant>,
+    pub(crate) missing: Vec<MissingGrant>,
     /// The `grant` statement that lets the role purge, or `None` if the role already has that privilege.
-    pub missing_to_purge: Option<String>,
+    pub(crate) missing_to_purge: Option<String>,
     /// The size of the table and its partitions in bytes, without indexes and TOAST data.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 /// A privilege that a role lacks.
@@ -64,9 +65,9 @@ pub(crate) enum Sees {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// The index that a claim should use.
-    pub index: String,
+    pub(crate) index: String,
     /// This is true if the plan uses that index.
-    pub uses_index: bool,
+    pub(crate) uses_index: bool,
 }
 
 /// A trigger, rule or policy that applies to the relay's updates and may reject them. Each variant holds the object's
@@ -83,17 +84,17 @@ pub(crate) enum Onlooker {
 
 /// A group of unfinished events with the same type, exchange and routing key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Kind {
+pub(crate) struct EventKind {
     /// The event type, truncated to 256 characters.
-    pub event_type: String,
+    pub(crate) event_type: String,
     /// The value of the column `exchange`, which overrides the route's exchange.
-    pub exchange: Option<String>,
+    pub(crate) exchange: Option<String>,
     /// The value of the column `routing_key`, which overrides the route's routing key.
-    pub routing_key: Option<String>,
+    pub(crate) routing_key: Option<String>,
     /// The number of sampled events in this group.
-    pub count: u64,
+    pub(crate) count: u64,
     /// The number of sampled events in this group that have no ordering key.
-    pub keyless: u64,
+    pub(crate) keyless: u64,
 }
 
 impl Inspector {

@@ -6,8 +6,9 @@ use super::query::{Fields, Query, read_fact};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::event::last_error::IN_DOUBT_MARKS;
+use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Capabilities, quoted_table, values};
-use crate::outbox::{Outbox, row_security};
+use crate::outbox::table::row_security;
 
 /// This many unfinished events are read from each end of an index.
 const SAMPLE_ROWS: i64 = 1_000;
@@ -65,7 +66,7 @@ impl AlertFacts {
         facts.dead = row.count("dead")?;
         facts.erased = row.count("erased")?;
         facts.more_dead = row.get("more")?;
-        facts.future = outbox.dated_in_future(SAMPLE_ROWS)?;
+        facts.future = dated_in_future(outbox, SAMPLE_ROWS)?;
         facts.read_waits(outbox)?;
         Ok(facts)
     }
@@ -92,7 +93,7 @@ impl AlertFacts {
             facts.expired = row.count("expired")?;
             facts.expired_after_refusal = row.count("refused")?;
             facts.has_expiry_ended = row.get("has_ended")?;
-            facts.without_status = outbox.without_status(HISTORY_ROWS)?;
+            facts.without_status = without_status(outbox, HISTORY_ROWS)?;
         }
         Ok(facts)
     }
@@ -142,21 +143,19 @@ impl AlertFacts {
     }
 }
 
-impl Outbox {
-    /// Counts the rows without a known status among the newest `rows_max`.
-    pub(crate) fn without_status(&mut self, rows_max: i64) -> Result<Strays> {
-        self.strays(sql::alerts::WITHOUT_STATUS, rows_max)
-    }
+/// Counts the rows without a known status among the newest `rows_max`.
+pub(crate) fn without_status(outbox: &mut Outbox, rows_max: i64) -> Result<Strays> {
+    strays(outbox, sql::alerts::WITHOUT_STATUS, rows_max)
+}
 
-    /// Counts the events that are dated in the future among the newest `rows_max` unfinished ones.
-    pub(crate) fn dated_in_future(&mut self, rows_max: i64) -> Result<Strays> {
-        self.strays(sql::alerts::FUTURE, rows_max)
-    }
+/// Counts the events that are dated in the future among the newest `rows_max` unfinished ones.
+pub(crate) fn dated_in_future(outbox: &mut Outbox, rows_max: i64) -> Result<Strays> {
+    strays(outbox, sql::alerts::FUTURE, rows_max)
+}
 
-    fn strays(&mut self, statement: &str, rows_max: i64) -> Result<Strays> {
-        let row = Query::new("looking at the newest events", statement, values![rows_max]).row(self)?;
-        Ok(Strays { count: row.count("strays")?, first: row.get("first")? })
-    }
+fn strays(outbox: &mut Outbox, statement: &str, rows_max: i64) -> Result<Strays> {
+    let row = Query::new("looking at the newest events", statement, values![rows_max]).row(outbox)?;
+    Ok(Strays { count: row.count("strays")?, first: row.get("first")? })
 }
 
 fn capabilities(outbox: &mut Outbox) -> Result<Capabilities> {

@@ -12,8 +12,11 @@ use super::query::read_fact;
 use super::show::{self, Show, Shown};
 use super::{BlockedKeys, OldSnapshot, PURGE_GRANT, blocked, named};
 use crate::error::Result;
+use crate::error::finding::Finding;
 use crate::outbox::Outbox;
+use crate::outbox::read_only::read_only_scope;
 use crate::outbox::sql::{self, values};
+use crate::outbox::table::advice::{self, Depth};
 
 /// These methods find events.
 impl Outbox {
@@ -50,17 +53,6 @@ impl Outbox {
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn head(&mut self, key: String) -> Result<Option<Shown>> {
         show::head(self, key)
-    }
-
-    /// Returns the matching row ids for each of `names`. A name is a row id, an event id, `row:ID` or `event:ID`. An
-    /// event id matches several rows if the event has one row for each destination.
-    ///
-    /// # Errors
-    /// Fails with `Kind::Invalid` if a name is both the row id of one event and the event id of another. The error then
-    /// gives an unambiguous name for each. Also fails if the database cannot be reached, returns an error, or lacks the
-    /// table.
-    pub(crate) fn named(&mut self, names: &[String]) -> Result<Vec<Vec<i64>>> {
-        named::named(self, names)
     }
 }
 
@@ -227,7 +219,7 @@ impl Outbox {
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn server(&mut self) -> Result<ServerInfo> {
         let row = read_fact(self, "reading the server's version", sql::status::SERVER, values![])?;
-        let read_only = row.get("is_standby")? || self.read_only_scope()?.is_some();
+        let read_only = row.get("is_standby")? || read_only_scope(self)?.is_some();
         Ok(ServerInfo { version: row.get("version")?, read_only })
     }
 
@@ -241,6 +233,16 @@ impl Outbox {
         blocked::blocked_keys(self)
     }
 
+    /// Returns one sentence for each problem of the table that is quick to find: timestamps without a time zone,
+    /// missing or unusable indexes, a status that the table's enum or CHECK constraint does not list, and row security
+    /// that hides events.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
+    pub fn advice(&mut self) -> Result<Vec<String>> {
+        Ok(advice::reread_findings(self, Depth::Quick)?.iter().map(Finding::to_string).collect())
+    }
+
     /// Returns up to 20 sessions, prepared transactions and replication slots that have kept vacuum from removing dead
     /// rows for at least `age`.
     ///
@@ -250,7 +252,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub fn old_snapshots(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
-        let holders = self.snapshot_holders(age, transactions)?;
+        let holders = super::snapshot_holders(self, age, transactions)?;
         Ok(holders.into_iter().filter(|holder| holder.is_own).collect())
     }
 }

@@ -60,7 +60,7 @@ impl CheckpointStore {
 
     /// Takes the lock on the queue. Returns false if another replay holds the lock.
     pub(crate) fn lock(&mut self) -> Result<bool> {
-        let database = &self.outbox.database;
+        let database = &self.outbox.config.database;
         let mut session = SessionOpener::default().open(database)?;
         let begin = session.begin_sql();
         let idle_ms = database.claim_max_idle.as_millis().to_string();

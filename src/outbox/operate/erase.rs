@@ -68,116 +68,108 @@ pub(crate) enum Unerased {
     },
 }
 
-impl Outbox {
-    pub(crate) fn secret_index(&mut self) -> Result<SecretIndex> {
-        self.with_session(|pooled| Ok(pooled.statements.capabilities.secret_index))
+pub(crate) fn secret_index(outbox: &mut Outbox) -> Result<SecretIndex> {
+    outbox.with_session(|pooled| Ok(pooled.statements.capabilities.secret_index))
+}
+
+/// Erases all events that are ready for it, or stops between two batches if `is_cancelled` returns true. Returns
+/// how many it has erased.
+///
+/// # Errors
+/// Fails if the table lacks the index or the role a privilege. If the table rejects some rows, the others are
+/// erased first.
+pub(crate) fn erase(outbox: &mut Outbox, is_cancelled: impl Fn() -> bool) -> Result<u64> {
+    if secret_index(outbox)? == SecretIndex::Missing {
+        let what = format!("table {} lacks the index of secret events", outbox.table());
+        return Err(Error::new(Kind::Configuration, what).with_remedy(build_index(outbox.table())));
     }
 
-    /// Erases all events that are ready for it, or stops between two batches if `is_cancelled` returns true. Returns
-    /// how many it has erased.
-    ///
-    /// # Errors
-    /// Fails if the table lacks the index or the role a privilege. If the table rejects some rows, the others are
-    /// erased first.
-    pub(crate) fn erase(&mut self, is_cancelled: impl Fn() -> bool) -> Result<u64> {
-        if self.secret_index()? == SecretIndex::Missing {
-            let what = format!("table {} lacks the index of secret events", self.table());
-            return Err(Error::new(Kind::Configuration, what).with_remedy(build_index(self.table())));
-        }
-
-        let mut erased = 0;
-        let mut rejected = Vec::new();
-        let mut after = i64::MIN;
-        while !is_cancelled() {
-            let parameters = values![after, rows_max = BATCH_ROWS];
-            let found =
-                Query::new("looking for secret events", sql::erase::ERASABLE, parameters).rows(self)?;
-            let rows = found.iter().map(|row| row.get("id")).collect::<Result<Vec<i64>>>()?;
-            erased += self.erase_rows(&rows, &mut rejected)?;
-            match rows.last() {
-                Some(&last) if sql::bigint(rows.len()) == BATCH_ROWS => after = last,
-                _ => break,
-            }
-        }
-        match rejected.first() {
-            Some(&row) => Err(rejection(row)),
-            None => Ok(erased),
+    let mut erased = 0;
+    let mut rejected = Vec::new();
+    let mut after = i64::MIN;
+    while !is_cancelled() {
+        let parameters = values![after, rows_max = BATCH_ROWS];
+        let found = Query::new("looking for secret events", sql::erase::ERASABLE, parameters).rows(outbox)?;
+        let rows = found.iter().map(|row| row.get("id")).collect::<Result<Vec<i64>>>()?;
+        erased += erase_rows(outbox, &rows, &mut rejected)?;
+        match rows.last() {
+            Some(&last) if sql::bigint(rows.len()) == BATCH_ROWS => after = last,
+            _ => break,
         }
     }
-
-    fn erase_rows(&mut self, rows: &[i64], rejected: &mut Vec<i64>) -> Result<u64> {
-        let query = |ids: Vec<i64>| {
-            let (first_id, last_id) = (ids.first().copied(), ids.last().copied());
-            let parameters = values![first_id, last_id, rows_max = BATCH_ROWS];
-            // As in a delete, a row that a trigger or a constraint protects must not stop the others.
-            Query::new("updating the table", sql::erase::ERASE, parameters).deleting()
-        };
-        let set_aside = |_: &mut Self, row, _| {
-            rejected.push(row);
-            if rejected.len() < REJECTED_MAX { Ok(None) } else { Err(rejection(row)) }
-        };
-        match read_rows(self, rows, query, |_| Ok(1), set_aside) {
-            Ok(counts) => Ok(counts.iter().sum()),
-            Err(error) if matches!(error.kind(), Kind::Denied(_)) => {
-                let Roles { role, may_erase, .. } = self.roles()?;
-                let remedy = Remedy::step("run:", grant(self.table(), &quote_identifier(&role)));
-                Err(if_denied(error, (!may_erase).then_some(remedy)))
-            }
-            Err(error) => Err(error),
-        }
+    match rejected.first() {
+        Some(&row) => Err(rejection(row)),
+        None => Ok(erased),
     }
+}
 
-    /// Looks for a secret event that is not erased as it should be. Without the index, only the newest rows are read,
-    /// and those of a partitioned table's history only if `reads_partitions` is true.
-    pub(crate) fn unerased(
-        &mut self,
-        late_after: Duration,
-        reads_partitions: bool,
-    ) -> Result<Option<Unerased>> {
-        let Capabilities { secret_index, has_id_index, has_partitions, .. } =
-            self.with_session(|pooled| Ok(pooled.statements.capabilities))?;
-        match secret_index {
-            SecretIndex::Unused => Ok(None),
-            SecretIndex::Used => self.overdue(late_after),
-            SecretIndex::Missing => {
-                let reads_history = has_id_index && (reads_partitions || !has_partitions);
-                let statement =
-                    if reads_history { sql::erase::AMONG_NEWEST } else { sql::erase::AMONG_UNFINISHED };
-                let query =
-                    Query::new("looking for secret events", statement, values![rows_max = SAMPLE_ROWS]);
-                match query.row(self) {
-                    Ok(found) => Ok(found.get::<Option<i64>>("first")?.map(|row| Unerased::NoIndex { row })),
-                    Err(error) if error.is_transient() => Err(error),
-                    // Most such tables have no secret event, so their users must not need to read `headers`.
-                    Err(_) => Ok(None),
-                }
+fn erase_rows(outbox: &mut Outbox, rows: &[i64], rejected: &mut Vec<i64>) -> Result<u64> {
+    let query = |ids: Vec<i64>| {
+        let (first_id, last_id) = (ids.first().copied(), ids.last().copied());
+        let parameters = values![first_id, last_id, rows_max = BATCH_ROWS];
+        // As in a delete, a row that a trigger or a constraint protects must not stop the others.
+        Query::new("updating the table", sql::erase::ERASE, parameters).deleting()
+    };
+    let set_aside = |_: &mut Outbox, row, _| {
+        rejected.push(row);
+        if rejected.len() < REJECTED_MAX { Ok(None) } else { Err(rejection(row)) }
+    };
+    match read_rows(outbox, rows, query, |_| Ok(1), set_aside) {
+        Ok(counts) => Ok(counts.iter().sum()),
+        Err(error) if matches!(error.kind(), Kind::Denied(_)) => {
+            let Roles { role, may_erase, .. } = roles(outbox)?;
+            let remedy = Remedy::step("run:", grant(outbox.table(), &quote_identifier(&role)));
+            Err(if_denied(error, (!may_erase).then_some(remedy)))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Looks for a secret event that is not erased as it should be. Without the index, only the newest rows are read,
+/// and those of a partitioned table's history only if `reads_partitions` is true.
+pub(crate) fn unerased(
+    outbox: &mut Outbox,
+    late_after: Duration,
+    reads_partitions: bool,
+) -> Result<Option<Unerased>> {
+    let Capabilities { secret_index, has_id_index, has_partitions, .. } =
+        outbox.with_session(|pooled| Ok(pooled.statements.capabilities))?;
+    match secret_index {
+        SecretIndex::Unused => Ok(None),
+        SecretIndex::Used => overdue(outbox, late_after),
+        SecretIndex::Missing => {
+            let reads_history = has_id_index && (reads_partitions || !has_partitions);
+            let statement =
+                if reads_history { sql::erase::AMONG_NEWEST } else { sql::erase::AMONG_UNFINISHED };
+            let query = Query::new("looking for secret events", statement, values![rows_max = SAMPLE_ROWS]);
+            match query.row(outbox) {
+                Ok(found) => Ok(found.get::<Option<i64>>("first")?.map(|row| Unerased::NoIndex { row })),
+                Err(error) if error.is_transient() => Err(error),
+                // Most such tables have no secret event, so their users must not need to read `headers`.
+                Err(_) => Ok(None),
             }
         }
     }
+}
 
-    fn overdue(&mut self, late_after: Duration) -> Result<Option<Unerased>> {
-        let parameters = values![rows_max = SAMPLE_ROWS, age = sql::seconds(late_after), began = self.now()?];
-        let found = Query::new("looking for secret events", sql::erase::OVERDUE, parameters).row(self)?;
-        // The roles of the relay and of the people on call have the same grants otherwise. So a role is blamed only if
-        // an event was published, and no other role seems to erase.
-        if let Some(row) = found.get("sent")? {
-            let Roles { role, may_erase, has_eraser } = self.roles()?;
-            if !may_erase && !has_eraser {
-                return Ok(Some(Unerased::NoGrant { row, role }));
-            }
+fn overdue(outbox: &mut Outbox, late_after: Duration) -> Result<Option<Unerased>> {
+    let parameters = values![rows_max = SAMPLE_ROWS, age = sql::seconds(late_after), began = outbox.now()?];
+    let found = Query::new("looking for secret events", sql::erase::OVERDUE, parameters).row(outbox)?;
+    // The roles of the relay and of the people on call have the same grants otherwise. So a role is blamed only if
+    // an event was published, and no other role seems to erase.
+    if let Some(row) = found.get("sent")? {
+        let Roles { role, may_erase, has_eraser } = roles(outbox)?;
+        if !may_erase && !has_eraser {
+            return Ok(Some(Unerased::NoGrant { row, role }));
         }
-        Ok(found.get::<Option<i64>>("late")?.map(|row| Unerased::Late { row }))
     }
+    Ok(found.get::<Option<i64>>("late")?.map(|row| Unerased::Late { row }))
+}
 
-    fn roles(&mut self) -> Result<Roles> {
-        let table = quoted_table(self.table());
-        let row = read_fact(self, "reading the roles' privileges", sql::erase::ROLES, values![table])?;
-        Ok(Roles {
-            role: row.get("role")?,
-            may_erase: row.get("may_erase")?,
-            has_eraser: row.get("has_eraser")?,
-        })
-    }
+fn roles(outbox: &mut Outbox) -> Result<Roles> {
+    let table = quoted_table(outbox.table());
+    let row = read_fact(outbox, "reading the roles' privileges", sql::erase::ROLES, values![table])?;
+    Ok(Roles { role: row.get("role")?, may_erase: row.get("may_erase")?, has_eraser: row.get("has_eraser")? })
 }
 
 /// The result of `sql::erase::ROLES`.

@@ -3,41 +3,39 @@
 use super::query::read_fact;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::row_security::{hidden_from, lacks_policy, passes};
 use crate::outbox::sql::{self, quoted_table, values};
+use crate::outbox::table::row_security::{hidden_from, lacks_policy, passes};
 
 const WHAT: &str = "reading the table's policies";
 
-impl Outbox {
-    /// Fails if the role has no policy for one of the SQL `commands`. If its policies may hide rows, this only logs a
-    /// warning, even if they hide all, because the role may belong to a tenant that has no events.
-    pub(crate) fn report_hidden_rows(&mut self, commands: &'static [&'static str]) -> Result<()> {
-        if self.may_hide_rows(commands)? {
-            log::warn!("row security may hide rows of table {} from this command", self.table());
-        }
-        Ok(())
+/// Fails if the role has no policy for one of the SQL `commands`. If its policies may hide rows, this only logs a
+/// warning, even if they hide all, because the role may belong to a tenant that has no events.
+pub(crate) fn report_hidden_rows(outbox: &mut Outbox, commands: &'static [&'static str]) -> Result<()> {
+    if may_hide_rows(outbox, commands)? {
+        log::warn!("row security may hide rows of table {} from this command", outbox.table());
+    }
+    Ok(())
+}
+
+/// Returns whether the role's policies may hide rows. Fails if it has no policy for one of the SQL `commands`.
+pub(crate) fn may_hide_rows(outbox: &mut Outbox, commands: &'static [&'static str]) -> Result<bool> {
+    let table = outbox.table().clone();
+    let parameters = values![table = quoted_table(&table)];
+    let is_active: bool =
+        read_fact(outbox, WHAT, sql::row_security::IS_ACTIVE, parameters)?.get("is_active")?;
+    if !is_active {
+        return Ok(false);
     }
 
-    /// Returns whether the role's policies may hide rows. Fails if it has no policy for one of the SQL `commands`.
-    pub(crate) fn may_hide_rows(&mut self, commands: &'static [&'static str]) -> Result<bool> {
-        let table = self.table().clone();
-        let parameters = values![table = quoted_table(&table)];
-        let is_active: bool =
-            read_fact(self, WHAT, sql::row_security::IS_ACTIVE, parameters)?.get("is_active")?;
-        if !is_active {
-            return Ok(false);
+    let (denial, sees_all) = outbox.in_transaction(WHAT, move |client| {
+        if lacks_policy(client, &table, commands)? {
+            return Ok((hidden_from(client, &table, commands)?, false));
         }
-
-        let (denial, sees_all) = self.in_transaction(WHAT, move |client| {
-            if lacks_policy(client, &table, commands)? {
-                return Ok((hidden_from(client, &table, commands)?, false));
-            }
-            // Unlike `hidden_from`, this reads no sample of the other tenants' rows.
-            Ok((None, passes(client, &table, commands)?))
-        })?;
-        if let Some(error) = denial.and_then(|finding| finding.to_error()) {
-            return Err(error);
-        }
-        Ok(!sees_all)
+        // Unlike `hidden_from`, this reads no sample of the other tenants' rows.
+        Ok((None, passes(client, &table, commands)?))
+    })?;
+    if let Some(error) = denial.and_then(|finding| finding.to_error()) {
+        return Err(error);
     }
+    Ok(!sees_all)
 }

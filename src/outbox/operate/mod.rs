@@ -5,9 +5,9 @@
 //!
 //! `api.rs` lists the public methods.
 
-pub(super) mod alert_facts;
+pub(crate) mod alert_facts;
 mod api;
-pub(super) mod backlog;
+pub(crate) mod backlog;
 mod blocked;
 mod change;
 pub(crate) mod checkpoint;
@@ -20,7 +20,7 @@ pub(crate) mod named;
 pub(crate) mod published;
 mod purge;
 pub(crate) mod query;
-pub(super) mod refusals;
+pub(crate) mod refusals;
 mod retry;
 mod show;
 mod skip;
@@ -42,9 +42,10 @@ pub(crate) use {
     blocked::{DEPTH_MAX, KEYS_MAX, with_new_causes},
     change::{ChangeScope, PURGEABLE, RETRYABLE, SKIPPABLE},
     edit::ShouldContinue,
+    hidden::{may_hide_rows, report_hidden_rows},
     list::listed,
     purge::{PURGE_GRANT, purge, purge_by_retention},
-    retry::retry,
+    retry::{erased::erased_among, retry},
     skip::skip,
-    snapshots::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS},
+    snapshots::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, snapshot_holders},
 };

@@ -11,7 +11,14 @@ use crate::outbox::sql::{self, values};
 const ROW: &str = "row:";
 const EVENT: &str = "event:";
 
-pub(super) fn named(outbox: &mut Outbox, names: &[String]) -> Result<Vec<Vec<i64>>> {
+/// Returns the matching row ids for each of `names`. A name is a row id, an event id, `row:ID` or `event:ID`. An
+/// event id matches several rows if the event has one row for each destination.
+///
+/// # Errors
+/// Fails with `Kind::Invalid` if a name is both the row id of one event and the event id of another. The error then
+/// gives an unambiguous name for each. Also fails if the database cannot be reached, returns an error, or lacks the
+/// table.
+pub(crate) fn named(outbox: &mut Outbox, names: &[String]) -> Result<Vec<Vec<i64>>> {
     let readings: Vec<Vec<Reference>> = names.iter().map(|name| readings(name)).collect();
     let mut rows = rows_of(outbox, &readings.concat())?.into_iter();
     let mut rows_by_name = Vec::new();

@@ -1,6 +1,6 @@
 //! Makes events due again, the lowest ids first.
 
-mod erased;
+pub(super) mod erased;
 
 use super::change::{ChangeScope, Changes, Deadline, RETRYABLE, Retry};
 use super::edit::{Action, Edit, ShouldContinue};

@@ -36,13 +36,13 @@ pub struct OldSnapshot {
     pub(crate) is_own: bool,
 }
 
-impl Outbox {
-    /// Works like [`Outbox::old_snapshots`], but also returns the sessions that are only a possible cause.
-    pub(crate) fn snapshot_holders(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
-        self.in_transaction("looking for old snapshots", move |client| {
-            read_holders(client, age, transactions)
-        })
-    }
+/// Works like [`Outbox::old_snapshots`], but also returns the sessions that are only a possible cause.
+pub(crate) fn snapshot_holders(
+    outbox: &mut Outbox,
+    age: Duration,
+    transactions: u64,
+) -> Result<Vec<OldSnapshot>> {
+    outbox.in_transaction("looking for old snapshots", move |client| read_holders(client, age, transactions))
 }
 
 pub(in crate::outbox) fn read_holders(

@@ -15,7 +15,7 @@ use crate::outbox::connect::words::is_inside;
 use crate::outbox::sql::{self, Prepared, integer, render, values};
 use crate::policy::{self, Settlement};
 
-use super::{OutcomeArrays, Settle, Settled, Unsettled, WHAT, confirms, settle_error};
+use super::{OutcomeArrays, RejectedRow, Settle, SettleResult, WHAT, confirms, settle_error};
 
 /// A settle stops searching for the rows that the table rejects after this time, so that it can still commit within the
 /// default shutdown `grace` of 10 s.
@@ -60,7 +60,7 @@ impl Settle<'_> {
         claimed: Instant,
         rows: Vec<(i64, Identity)>,
         why: Error,
-    ) -> Result<Settled> {
+    ) -> Result<SettleResult> {
         let bulk =
             if self.began.elapsed() > SETTLE_MAX / 2 { BulkWrite::TimedOut } else { BulkWrite::Rejected };
         if let Err(lost) = self.execute("rollback") {
@@ -95,8 +95,8 @@ impl Settle<'_> {
         &mut self,
         settlements: &[(i64, Settlement)],
         mut tally: Tally,
-        refused: Vec<Unsettled>,
-    ) -> Result<Settled> {
+        refused: Vec<RejectedRow>,
+    ) -> Result<SettleResult> {
         let refused = self.unwritten(settlements, &mut tally, refused)?;
         tally.unwritten = refused.len() as u64;
 
@@ -108,7 +108,7 @@ impl Settle<'_> {
         if self.has_time() {
             self.write_bisecting(&reasons, BulkWrite::TimedOut)?;
         }
-        Ok(Settled { tally, refused, confirmed: Vec::new() })
+        Ok(SettleResult { tally, refused, confirmed: Vec::new() })
     }
 
     /// Returns all rows whose outcome is not in the table. These are the rows in `refused`, whose update raised an
@@ -120,8 +120,8 @@ impl Settle<'_> {
         &mut self,
         settlements: &[(i64, Settlement)],
         tally: &mut Tally,
-        mut refused: Vec<Unsettled>,
-    ) -> Result<Vec<Unsettled>> {
+        mut refused: Vec<RejectedRow>,
+    ) -> Result<Vec<RejectedRow>> {
         if tally.gone > 0 {
             let silent = self.silently_rejected(settlements, &refused)?;
             tally.gone = tally.gone.saturating_sub(silent.len() as u64);
@@ -129,7 +129,7 @@ impl Settle<'_> {
         }
 
         let is_undeleted =
-            |rejected: &Unsettled| self.statements.deletes && rejected.settlement.receipt().is_some();
+            |rejected: &RejectedRow| self.statements.deletes && rejected.settlement.receipt().is_some();
         let (undeleted, mut refused): (Vec<_>, Vec<_>) = refused.into_iter().partition(is_undeleted);
         if !undeleted.is_empty() {
             let rows =
@@ -147,8 +147,8 @@ impl Settle<'_> {
     fn silently_rejected(
         &mut self,
         settlements: &[(i64, Settlement)],
-        refused: &[Unsettled],
-    ) -> Result<Vec<Unsettled>> {
+        refused: &[RejectedRow],
+    ) -> Result<Vec<RejectedRow>> {
         let refused: HashSet<i64> = refused.iter().map(|rejected| rejected.row).collect();
         let mut ids = Vec::new();
         let mut fail_counts = Vec::new();
@@ -192,7 +192,7 @@ impl Settle<'_> {
         &mut self,
         settlements: &[(i64, Settlement)],
         bulk: BulkWrite,
-    ) -> Result<(Tally, Vec<Unsettled>)> {
+    ) -> Result<(Tally, Vec<RejectedRow>)> {
         let rows: Vec<_> = settlements
             .iter()
             .filter(|(_, settlement)| *settlement != Settlement::Released)
@@ -393,7 +393,7 @@ fn unsettled<'a>(
     rows: impl IntoIterator<Item = &'a (i64, Settlement)>,
     error: &Error,
     alone: bool,
-) -> Vec<Unsettled> {
-    let one = |(row, settlement)| Unsettled { row, settlement, error: error.clone(), alone };
+) -> Vec<RejectedRow> {
+    let one = |(row, settlement)| RejectedRow { row, settlement, error: error.clone(), alone };
     rows.into_iter().cloned().map(one).collect()
 }

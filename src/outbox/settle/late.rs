@@ -14,7 +14,7 @@ use crate::outbox::sql::{self, values};
 use crate::policy::Settlement;
 
 use super::fallback::BulkWrite;
-use super::{Settle, Unsettled};
+use super::{RejectedRow, Settle};
 
 /// A confirm from the broker that has not been written to the table yet.
 #[derive(Debug, Clone)]
@@ -30,20 +30,19 @@ pub(crate) struct LateConfirm {
 
 /// The result of marking events as published after their claim has ended.
 #[derive(Debug, Default)]
-#[doc(alias = "PendingConfirmsResult")]
-pub(crate) struct Late {
+pub(crate) struct PendingConfirmsResult {
     /// The rows that are PUBLISHED now, or that were deleted because `retention` is zero.
-    pub written: Vec<i64>,
+    pub(crate) written: Vec<i64>,
     /// The rows whose confirm the table rejected.
-    pub refused: Vec<Unsettled>,
+    pub(crate) refused: Vec<RejectedRow>,
     /// The rows whose confirm is still pending, because the table rejected it or another transaction has locked the
     /// row.
-    pub open: Vec<i64>,
+    pub(crate) open: Vec<i64>,
 }
 
 /// Marks the rows of `confirms` as PUBLISHED, unless a row was finished, retried or replaced in the meantime. Skips
 /// rows that other transactions have locked.
-pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> Result<Late> {
+pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> Result<PendingConfirmsResult> {
     outbox.with_session(|pooled| {
         pooled.session.ensure_writable()?;
         let confirms = confirms.to_vec();
@@ -55,7 +54,7 @@ pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> R
 }
 
 impl Settle<'_> {
-    fn late(&mut self, confirmed: &[LateConfirm]) -> Result<Late> {
+    fn late(&mut self, confirmed: &[LateConfirm]) -> Result<PendingConfirmsResult> {
         let ids: Vec<i64> = confirmed.iter().map(|confirm| confirm.row).collect();
         let retried: Vec<Option<&str>> =
             confirmed.iter().map(|confirm| confirm.version.retried.as_deref()).collect();
@@ -81,6 +80,6 @@ impl Settle<'_> {
         let open = select_ids(self, sql::settle::LATE_OPEN)?;
         self.commit()?;
         let written = rows.iter().map(|(row, _)| *row).filter(|row| !open.contains(row)).collect();
-        Ok(Late { written, refused, open: open.into_iter().collect() })
+        Ok(PendingConfirmsResult { written, refused, open: open.into_iter().collect() })
     }
 }

@@ -7,6 +7,8 @@ mod fallback;
 pub(super) mod late;
 pub(super) mod probe;
 
+pub(crate) use late::{LateConfirm, PendingConfirmsResult, write_confirms};
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,40 +21,39 @@ use crate::error::Error;
 use crate::event::{Tally, last_error};
 use crate::policy::Settlement;
 
+use super::claim::Claim;
 use super::connect::failure::failure;
 use super::connect::session::PendingCall;
+use super::pool::PooledSession;
 use super::sql::{self, ClientExt, Prepared, Statements, Values, integer, values};
-use super::{Claim, PooledSession};
 use early::Attempts;
 
 const WHAT: &str = "settling events";
 
 /// The result of a settle: how many outcomes it wrote, and which rows it could not write.
 #[derive(Debug, Default)]
-#[doc(alias = "SettleResult")]
-pub(crate) struct Settled {
+pub(crate) struct SettleResult {
     /// The number of events for each kind of outcome.
-    pub tally: Tally,
+    pub(crate) tally: Tally,
     /// The rows whose outcome the table rejected. Their status is unchanged.
-    pub refused: Vec<Unsettled>,
+    pub(crate) refused: Vec<RejectedRow>,
     /// Events that the broker has confirmed, but that were not marked as published because the settle lost the lock on
     /// their rows and could not take it again. The relay keeps these confirms as pending writes, and writes them later.
-    pub confirmed: Vec<(i64, Receipt)>,
+    pub(crate) confirmed: Vec<(i64, Receipt)>,
 }
 
 /// A row whose outcome the table rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(alias = "RejectedRow")]
-pub(crate) struct Unsettled {
+pub(crate) struct RejectedRow {
     /// The row's id.
-    pub row: i64,
+    pub(crate) row: i64,
     /// The outcome that the settle tried to write.
-    pub settlement: Settlement,
+    pub(crate) settlement: Settlement,
     /// The reason why the write failed.
-    pub error: Error,
+    pub(crate) error: Error,
     /// True if an update of only this row has failed. False if the row was only part of a group whose update failed,
     /// and the settle ran out of time before it found which row caused the failure.
-    pub alone: bool,
+    pub(crate) alone: bool,
 }
 
 /// Returns the row id and the receipt of each settlement that the broker has confirmed.
@@ -67,7 +68,7 @@ fn settle_error(error: postgres::Error) -> Error {
 /// A settle that is running on its session's thread. Its result includes how long the settle took.
 pub(crate) struct Settling {
     pub(super) pooled: Option<PooledSession>,
-    pub(super) result: PendingCall<Timed<Settled>>,
+    pub(super) result: PendingCall<Timed<SettleResult>>,
     pub(super) attempts: Option<Attempts>,
 }
 
@@ -105,7 +106,7 @@ impl Settle<'_> {
         &mut self,
         settlements: &[(i64, Settlement)],
         prepared: &mut Prepared,
-    ) -> Result<Settled, Error> {
+    ) -> Result<SettleResult, Error> {
         let tally = self.write(settlements, prepared).map_err(settle_error)?;
         let settled = self.account_for_unwritten(settlements, tally, Vec::new())?;
         self.commit().map(|()| settled)

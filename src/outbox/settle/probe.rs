@@ -9,10 +9,10 @@ use postgres::error::SqlState;
 use postgres::{Client, SimpleQueryMessage};
 
 use crate::error::{Error, Result};
+use crate::outbox::claim::{Claim, WriteProbe};
 use crate::outbox::connect::cause::{Cause, lacks_partition};
 use crate::outbox::connect::failure::met_moved_row;
 use crate::outbox::sql::{self, Statements, render, values, with_constant};
-use crate::outbox::{Claim, WriteProbe};
 
 use super::fallback::{affects_every_row, rejection};
 use super::{Settle, settle_error};

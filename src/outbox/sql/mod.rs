@@ -36,7 +36,7 @@ macro_rules! schema {
         include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/sql/schema/", $file, ".sql"))
     };
 }
-pub(super) use schema;
+pub(crate) use schema;
 
 /// Durations are capped at 1,000 years, because longer ones could overflow PostgreSQL's range of timestamps.
 const TIME_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 60 * 60);

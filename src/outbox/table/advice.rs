@@ -14,40 +14,28 @@ use crate::outbox::connect::session::within_limits;
 
 const WHAT: &str = "looking at the table";
 
-impl Outbox {
-    /// Returns one sentence for each problem of the table that is quick to find: timestamps without a time zone,
-    /// missing or unusable indexes, a status that the table's enum or CHECK constraint does not list, and row security
-    /// that hides events.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be reached, returns an error, or does not have the table.
-    pub fn advice(&mut self) -> Result<Vec<String>> {
-        Ok(self.reread_findings(Depth::Quick)?.iter().map(Finding::to_string).collect())
-    }
+/// Returns the findings of the quick checks. If one of them is an error, the relay can send no event.
+/// The columns are not read again, because the session has read them when it was opened.
+pub(crate) fn quick_findings(outbox: &mut Outbox) -> Result<Vec<Finding>> {
+    let settings = outbox.config.clone();
+    outbox.with_session(|pooled| {
+        let begin = pooled.session.begin_sql();
+        let definition = pooled.definition.clone();
+        let settings = settings.clone();
+        pooled
+            .session
+            .call(WHAT, move |client| findings_of(client, &begin, &definition, &settings, Depth::Quick))
+    })
+}
 
-    /// Returns the findings of the quick checks. If one of them is an error, the relay can send no event.
-    /// The columns are not read again, because the session has read them when it was opened.
-    pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
-        let settings = self.config.clone();
-        self.with_session(|pooled| {
-            let begin = pooled.session.begin_sql();
-            let definition = pooled.definition.clone();
-            let settings = settings.clone();
-            pooled
-                .session
-                .call(WHAT, move |client| findings_of(client, &begin, &definition, &settings, Depth::Quick))
-        })
-    }
-
-    /// Reads the table's columns again, and returns the findings of the checks at this depth.
-    pub(crate) fn reread_findings(&mut self, depth: Depth) -> Result<Vec<Finding>> {
-        let settings = self.config.clone();
-        self.with_session(|pooled| {
-            let begin = pooled.session.begin_sql();
-            let settings = settings.clone();
-            pooled.session.call(WHAT, move |client| findings(client, &begin, &settings, depth))
-        })
-    }
+/// Reads the table's columns again, and returns the findings of the checks at this depth.
+pub(crate) fn reread_findings(outbox: &mut Outbox, depth: Depth) -> Result<Vec<Finding>> {
+    let settings = outbox.config.clone();
+    outbox.with_session(|pooled| {
+        let begin = pooled.session.begin_sql();
+        let settings = settings.clone();
+        pooled.session.call(WHAT, move |client| findings(client, &begin, &settings, depth))
+    })
 }
 
 /// Chooses how thoroughly the table is checked.

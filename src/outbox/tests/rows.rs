@@ -12,7 +12,7 @@ use crate::event::{Event, Headers};
 use crate::policy::Settlement;
 use crate::testing::simulated::Chance;
 
-use crate::outbox::{Late, LateConfirm, Unsettled};
+use crate::outbox::settle::{LateConfirm, PendingConfirmsResult, RejectedRow};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ModelStatus {
@@ -132,9 +132,9 @@ pub(crate) fn event_id(id: i64) -> String {
 }
 
 /// Returns the rejection that a settle reports for a row that the simulated trigger keeps unchanged.
-pub(super) fn kept(row: i64, settlement: Settlement) -> Unsettled {
+pub(super) fn kept(row: i64, settlement: Settlement) -> RejectedRow {
     let error = Error::new(Kind::Configuration, "the modelled table keeps the row as it is");
-    Unsettled { row, settlement, error, alone: true }
+    RejectedRow { row, settlement, error, alone: true }
 }
 
 pub(crate) fn micros(duration: std::time::Duration) -> u64 {
@@ -296,8 +296,8 @@ impl ModelDatabase {
 
     /// Writes pending confirms as `settle/late.rs` does, with the conditions of `sql::settle::LATE_LOCK` and
     /// `sql::settle::LATE_OPEN`.
-    pub(super) fn settle_late(&mut self, confirmed: &[LateConfirm]) -> Late {
-        let (mut late, now) = (Late::default(), self.now);
+    pub(super) fn settle_late(&mut self, confirmed: &[LateConfirm]) -> PendingConfirmsResult {
+        let (mut late, now) = (PendingConfirmsResult::default(), self.now);
         for confirm in confirmed {
             let Some(row) = self.get_mut(confirm.row).filter(|row| row.is_unfinished()) else { continue };
             let retried = row.last_error.as_deref().filter(|it| was_retried(Some(it)));

@@ -15,7 +15,9 @@ use crate::testing::simulated::{Pause, Wish};
 use super::rows::{Backend, ModelDatabase, kept};
 use super::statements::ModelQueries;
 use crate::outbox::claim::steps::{Search, take};
-use crate::outbox::{Batch, ClaimRequest, ClaimResult, Late, LateConfirm, Settled};
+use crate::outbox::claim::{Batch, ClaimRequest};
+use crate::outbox::settle::{LateConfirm, PendingConfirmsResult, SettleResult};
+use crate::outbox::store::ClaimResult;
 
 /// The simulated network path from one relay to the database. It delays statements and loses sessions at random.
 #[derive(Clone)]
@@ -115,7 +117,7 @@ impl<'y> ModelOutbox<'y> {
         Ok(ModelSession { wire: self.wire.clone(), number })
     }
 
-    /// Runs `work` on an idle session, and again on a new session if the idle one is lost, as `Outbox::take_session`
+    /// Runs `work` on an idle session, and again on a new session if the idle one is lost, as `Pool::take_session`
     /// does.
     fn with_session<T>(
         &mut self,
@@ -178,7 +180,7 @@ impl<'y> ModelOutbox<'y> {
         &mut self,
         settling: &mut ModelSettling<'y>,
         until: Instant,
-    ) -> Option<Result<Timed<Settled>>> {
+    ) -> Option<Result<Timed<SettleResult>>> {
         let (rows, is_awaited) = (Rc::clone(&self.wire.rows), until > clock::now());
         let proceeds = || is_awaited || rows.borrow_mut().chance.one_in(2);
         if let Some((claim, settlements)) = settling.todo.take_if(|_| proceeds()) {
@@ -190,7 +192,7 @@ impl<'y> ModelOutbox<'y> {
             .map(|result| result.map(|value| Timed { value, took: Duration::ZERO }))
     }
 
-    fn write(&mut self, claim: ModelClaim<'y>, settlements: &[(i64, Settlement)]) -> Result<Settled> {
+    fn write(&mut self, claim: ModelClaim<'y>, settlements: &[(i64, Settlement)]) -> Result<SettleResult> {
         let mut ids: Vec<i64> = settlements.iter().map(|(id, _)| *id).collect();
         ids.sort_unstable();
         ids.dedup();
@@ -227,7 +229,7 @@ impl<'y> ModelOutbox<'y> {
         match written {
             Ok((tally, refused)) => {
                 self.return_to_pool(claim.session);
-                Ok(Settled { tally, refused, ..Settled::default() })
+                Ok(SettleResult { tally, refused, ..SettleResult::default() })
             }
             Err(error) => Err(error),
         }
@@ -243,7 +245,7 @@ impl<'y> ModelOutbox<'y> {
         Ok(unfinished)
     }
 
-    pub(crate) fn settle_late(&mut self, confirmed: &[LateConfirm]) -> Result<Late> {
+    pub(crate) fn settle_late(&mut self, confirmed: &[LateConfirm]) -> Result<PendingConfirmsResult> {
         let (session, late) = self.with_session(|session| {
             session.wire.round_trip(session.number, |rows| rows.settle_late(confirmed))
         })?;
@@ -259,7 +261,7 @@ pub(crate) struct ModelClaiming<'y> {
 
 pub(crate) struct ModelSettling<'y> {
     todo: Option<(ModelClaim<'y>, Vec<(i64, Settlement)>)>,
-    result: Option<Result<Settled>>,
+    result: Option<Result<SettleResult>>,
 }
 
 impl<'y> ModelClaim<'y> {

@@ -15,8 +15,9 @@ use crate::event::Row as Fetched;
 use crate::outbox::claim::batch::SpanSummary;
 use crate::outbox::claim::order::{Locked, UnfinishedRow};
 use crate::outbox::claim::steps::{ClaimQueries, LockedRows};
-use crate::outbox::{
-    ClaimRequest, ClaimScope, DestinationText, ExcludedRows, FEW_EVENTS, Head, Left, LeftEvent, SPAN_MAX,
+use crate::outbox::claim::{
+    ClaimRequest, ClaimScope, DestinationText, ExcludedRows, FEW_EVENTS, Head, LeftEvent, NotClaimedReason,
+    SPAN_MAX,
 };
 
 pub(super) struct ModelQueries<'a, 'y> {
@@ -289,10 +290,12 @@ impl ClaimQueries for ModelQueries<'_, '_> {
                 let is_held =
                     |key: &str| rows.holding(key, on_dead).next().is_some_and(|head| head.id < row.id);
                 match row.key {
-                    _ if !row.is_unfinished() => Left::Finished(format!("{:?}", row.status).to_uppercase()),
-                    _ if row.available_at.is_some_and(|at| at > rows.now) => Left::Later,
-                    Some(key) if is_held(key) => Left::Held(key.into()),
-                    key => Left::Locked(key.map(Into::into)),
+                    _ if !row.is_unfinished() => {
+                        NotClaimedReason::Finished(format!("{:?}", row.status).to_uppercase())
+                    }
+                    _ if row.available_at.is_some_and(|at| at > rows.now) => NotClaimedReason::Later,
+                    Some(key) if is_held(key) => NotClaimedReason::Held(key.into()),
+                    key => NotClaimedReason::Locked(key.map(Into::into)),
                 }
             };
             let left = |event_id: &String| {
@@ -300,7 +303,7 @@ impl ClaimQueries for ModelQueries<'_, '_> {
                 LeftEvent {
                     event_id: event_id.clone(),
                     event_type: row.map(|row| row.event_type.into()),
-                    reason: row.map_or(Left::NotFound, reason),
+                    reason: row.map_or(NotClaimedReason::NotFound, reason),
                 }
             };
             event_ids.iter().map(left).collect()

@@ -34,9 +34,9 @@ const REASON_LIMIT: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BrokerInfo {
     /// The broker's product name, such as `RabbitMQ`.
-    pub product: String,
+    pub(crate) product: String,
     /// The broker's version, such as `3.10.8`.
-    pub version: String,
+    pub(crate) version: String,
 }
 
 pub(in crate::publisher) struct Client {

@@ -190,7 +190,7 @@ fn with_jobs(jobs: Vec<Job>) -> Dispatcher {
 }
 
 fn risky(row: i64) -> Job {
-    Job { is_suspect: true, risky: true, ..job(row) }
+    Job { is_suspect: true, exclusive: true, ..job(row) }
 }
 
 /// Takes every job that the ordinary workers may have now.
@@ -211,7 +211,7 @@ fn each_kind_of_job_goes_to_its_own_channel_and_only_while_the_connection_is_ope
     for pause in pauses {
         let mut dispatcher = with_jobs(Vec::new());
         pause(&mut dispatcher);
-        dispatcher.accept(vec![job(1), Job { alone: true, ..job(2) }, Job { is_suspect: true, ..job(3) }]);
+        dispatcher.accept(vec![job(1), Job { isolated: true, ..job(2) }, Job { is_suspect: true, ..job(3) }]);
         dispatcher.accept(vec![job(4).into_probe(std::time::Duration::ZERO)]);
         assert!(take_ordinary(&mut dispatcher).is_empty());
         assert!(dispatcher.begin_isolated_resend().is_none() && dispatcher.next_probe().is_none());

@@ -61,7 +61,7 @@ fn after_abandoning_nothing_more_of_the_claim_is_published_and_an_ack_is_reporte
     // The worker takes the third job, which then waits for room.
     link.run_until(|link| link.session.job_receiver.len() == 1);
     link.session.abandon(&MissingConfirm::HadToGoOn);
-    link.expect_results(&["1 Abandoned", "2 Abandoned", "3 Abandoned", "4 Unsent"]);
+    link.expect_results(&["1 HadToGoOn", "2 HadToGoOn", "3 HadToGoOn", "4 Unsent"]);
 
     link.session.publish(vec![of_next_claim(5)]);
     link.peer().nack(first);
@@ -81,14 +81,14 @@ fn a_job_that_expires_while_it_waits_is_not_published() {
     link.peer().ack(first);
     let third = link.expect_message(3);
     link.peer().ack(third);
-    link.expect_results(&["1 Confirmed", "2 Unsent", "3 Confirmed"]);
+    link.expect_results(&["1 Confirmed", "2 Expired", "3 Confirmed"]);
 }
 
 #[test]
 fn if_the_first_job_of_a_connection_has_expired_the_next_one_is_published() {
     let mut link = Link::fresh(|_| ());
     link.session.publish(vec![Job { deadline: Some(Instant::now()), ..job(1) }, job(2)]);
-    link.expect_results(&["1 Unsent"]);
+    link.expect_results(&["1 Expired"]);
     link.confirm(2);
 }
 
@@ -159,7 +159,7 @@ fn a_job_that_may_end_the_connection_is_published_before_the_waiting_jobs() {
     let mut link = Link::open(|config| config.window = 1);
     link.session.publish(jobs(2));
     let first = link.expect_message(1);
-    link.session.publish(vec![Job { alone: true, risky: true, ..job(3) }]);
+    link.session.publish(vec![Job { isolated: true, exclusive: true, ..job(3) }]);
     link.peer().ack(first);
     link.expect_results(&["1 Confirmed"]);
     link.confirm(3);
@@ -171,7 +171,7 @@ fn a_probe_that_nobody_waits_for_holds_up_no_job_and_still_reports_its_end() {
     let mut link = Link::open(|_| {});
     link.session.publish(vec![job(1).into_probe(TIMEOUT)]);
     let probe = link.expect_message(1);
-    link.session.publish(vec![Job { alone: true, risky: true, ..job(2) }]);
+    link.session.publish(vec![Job { isolated: true, exclusive: true, ..job(2) }]);
     link.session.stop_waiting_for_probe(job(1).id, Outcome::unknown(MissingConfirm::Overdue));
     link.expect_results(&["1 Overdue"]);
     link.confirm(2);

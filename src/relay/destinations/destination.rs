@@ -16,7 +16,7 @@
 
 use crate::event::Event;
 use crate::message::Address;
-use crate::outbox::DestinationText;
+use crate::outbox::claim::DestinationText;
 use crate::route::RouteTable;
 
 /// An event's destination (`key`) and the group that the destination belongs to (`group`). Both are prefixes of the

@@ -43,7 +43,7 @@ use crate::config::Settings;
 use crate::diagnosis::broker::RejectedDestination;
 use crate::event::last_error::{self, MissingConfirm};
 use crate::event::{Event, Outcome, Reason, Row, Version};
-use crate::outbox::PausedDestinations;
+use crate::outbox::claim::PausedDestinations;
 use crate::policy;
 use crate::publisher::JobId;
 use crate::route::RouteTable;

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::*;
 use crate::confirm::{Ledger, Verdict};
-use crate::outbox::DestinationText;
+use crate::outbox::claim::DestinationText;
 use crate::testing::simulated::set_clock;
 
 use Admission::{Pause, Probe, Send, Wait};

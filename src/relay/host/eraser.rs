@@ -13,6 +13,8 @@ use log::Level;
 use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::Outbox;
+use crate::outbox::operate::erase;
+use crate::outbox::operate::erase::secret_index;
 use crate::outbox::operate::erase::{Cue, Cues};
 use crate::outbox::sql::SecretIndex;
 use crate::relay::report::line::LogLine;
@@ -31,7 +33,7 @@ impl Eraser {
     /// Starts the thread of a polling relay. The thread ends after its current batch once the result is dropped.
     pub(crate) fn start(settings: &Settings, outbox: &Outbox) -> Sender<()> {
         let (running, ended) = bounded(0);
-        let (settings, cues) = (settings.clone(), outbox.cues.clone());
+        let (settings, cues) = (settings.clone(), outbox.pool.cues.clone());
         let work = move || Self::default().run(&settings, &cues, &ended);
         if let Err(error) = thread::Builder::new().name("outboxd-erase".into()).spawn(work) {
             log::error!("cannot erase secret events: starting a thread failed: {error}");
@@ -69,7 +71,7 @@ impl Eraser {
         outbox: &mut Outbox,
         is_cancelled: impl Fn() -> bool + Clone + Send + 'static,
     ) {
-        let Ok(cue) = outbox.cues.receiver.try_recv() else { return };
+        let Ok(cue) = outbox.pool.cues.receiver.try_recv() else { return };
         let is_abandoned = is_cancelled.clone();
         if let Some(result) =
             outbox.lend_pool_and_wait(move |outbox| pass(outbox, cue, is_abandoned), is_cancelled)
@@ -98,8 +100,8 @@ impl Eraser {
 
 /// Returns the number of erased events, or `None` if nothing shows that the table has secret events.
 fn pass(outbox: &mut Outbox, cue: Cue, is_cancelled: impl Fn() -> bool) -> Result<Option<u64>> {
-    if cue == Cue::NoSession && outbox.secret_index() != Ok(SecretIndex::Used) {
+    if cue == Cue::NoSession && secret_index(outbox) != Ok(SecretIndex::Used) {
         return Ok(None);
     }
-    outbox.erase(is_cancelled).map(Some)
+    erase::erase(outbox, is_cancelled).map(Some)
 }

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::event::Tally;
-use crate::outbox::{Batch, ClaimScope, FEW_EVENTS, Head};
+use crate::outbox::claim::{Batch, ClaimScope, FEW_EVENTS, Head};
 use crate::relay::key_queues::{KeyState, KeysLeft};
 
 /// Stage 1 remembers at most this many keys, and as many event types.

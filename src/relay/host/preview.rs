@@ -10,7 +10,10 @@ use crate::event::Event;
 use crate::event::Row;
 use crate::message::secret::has_mark;
 use crate::message::{Message, SECRET};
-use crate::outbox::{ClaimRequest, ClaimResult, ClaimScope, Expected, Outbox, SPAN_MAX, ScanKind};
+use crate::outbox::Outbox;
+use crate::outbox::claim::{ClaimRequest, ClaimScope, Expected, SPAN_MAX, ScanKind};
+use crate::outbox::claimer::Claimer;
+use crate::outbox::store::ClaimResult;
 use crate::policy::{Settlement, decide, end_unsent};
 use crate::source::{self, NewestEvent, Scheduled};
 
@@ -140,7 +143,7 @@ pub(crate) fn preview_each(
     limit: usize,
     mut show: impl FnMut(&Previewed, Option<&ShownMessage>),
 ) -> Result<(Preview, Vec<Finding>)> {
-    let mut outbox = Outbox::with(config);
+    let mut claimer = Claimer::with(config);
     let mut seen = Preview { more: true, ..Preview::default() };
     let mut after = START;
     let mut list = |events: &mut Vec<Previewed>, row: Row| {
@@ -161,7 +164,7 @@ pub(crate) fn preview_each(
             expected: Expected::Unknown,
         };
         let request = ClaimRequest::new(scope, limit, std::time::Instant::now()).for_preview();
-        let ClaimResult { claim, batch } = outbox.claim_batch(request)?;
+        let ClaimResult { claim, batch } = claimer.claim(request)?;
         if let Some(claim) = claim {
             claim.give_back()?;
         }
@@ -177,6 +180,7 @@ pub(crate) fn preview_each(
         }
     }
 
+    let mut outbox = claimer.outbox;
     let room = limit.saturating_add(1).saturating_sub(seen.events.len());
     let surveys = source::preview(&mut outbox, &config.sources, room, Scheduled::LeftOut, |_, row| {
         list(&mut seen.events, row)

@@ -9,7 +9,7 @@ use crossbeam_channel::{Receiver, Sender};
 use crate::clock;
 use crate::config::Settings;
 use crate::event::{Event, Tally};
-use crate::outbox::{Batch, ClaimScope, Left, LeftEvent};
+use crate::outbox::claim::{Batch, ClaimScope, LeftEvent, NotClaimedReason};
 use crate::policy::Settlement;
 
 use super::answer::Answer;
@@ -158,7 +158,7 @@ impl Requests {
 
     /// Answers for an event that a claim did not take, unless the event is worth another try.
     fn answer_left(&mut self, LeftEvent { event_id, reason, .. }: &LeftEvent) {
-        if let Left::Held(key) | Left::Locked(Some(key)) = reason {
+        if let NotClaimedReason::Held(key) | NotClaimedReason::Locked(Some(key)) = reason {
             // One of stage 1's own open claims holds this key, and may merely be waiting for its settle. Try the event
             // again after that settle.
             if self.busy_keys.contains(key) && !self.held_keys.has_backlog(key) {
@@ -170,12 +170,12 @@ impl Requests {
         }
 
         let answer = match reason {
-            Left::NotFound => self.absent.clone(),
-            Left::Finished(status) if status == "PUBLISHED" => Answer::AlreadyPublished,
-            Left::Finished(status) => Answer::Finished(status.clone()),
-            Left::Later => Answer::NotDue,
-            Left::Held(_) => Answer::HeldBack,
-            Left::Locked(_) => Answer::BeingSent,
+            NotClaimedReason::NotFound => self.absent.clone(),
+            NotClaimedReason::Finished(status) if status == "PUBLISHED" => Answer::AlreadyPublished,
+            NotClaimedReason::Finished(status) => Answer::Finished(status.clone()),
+            NotClaimedReason::Later => Answer::NotDue,
+            NotClaimedReason::Held(_) => Answer::HeldBack,
+            NotClaimedReason::Locked(_) => Answer::BeingSent,
         };
         self.answer(event_id, &answer);
     }

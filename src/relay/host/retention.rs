@@ -7,8 +7,9 @@ use log::Level;
 
 use crate::clock::Throttle;
 use crate::error::Error;
+use crate::outbox::operate::ChangeScope;
 use crate::outbox::operate::purge_by_retention;
-use crate::outbox::{ChangeScope, Changes, Filter, Outbox, Purge};
+use crate::outbox::{Changes, Filter, Outbox, Purge};
 
 use crate::relay::Stop;
 use crate::relay::report::line::LogLine;

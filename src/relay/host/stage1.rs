@@ -16,7 +16,7 @@ use crossbeam_channel::{Sender, TrySendError, bounded};
 use crate::clock;
 use crate::config::Settings;
 use crate::error::Result;
-use crate::outbox::Store;
+use crate::outbox::store::Store;
 
 use super::answer::Answer;
 use super::requests::{Request, Requests};

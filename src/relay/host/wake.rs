@@ -12,7 +12,7 @@ use ulid::Ulid;
 
 use crate::config::Settings;
 use crate::error::{Kind, Result};
-use crate::outbox::Listener;
+use crate::outbox::listen::Listener;
 use crate::shell;
 
 use super::thread::Thread;
@@ -173,7 +173,7 @@ impl ListenLoop {
         while !self.is_over() && test.as_ref().is_none_or(|(_, sent)| sent.elapsed() < TEST_MAX) {
             if Instant::now() >= test_at {
                 let message = format!("{TEST}{}", Ulid::generate());
-                self.listener.tell(&message)?;
+                self.listener.notify(&message)?;
                 test = Some((message, Instant::now()));
                 test_at = Instant::now() + TEST_EVERY;
             }

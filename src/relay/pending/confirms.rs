@@ -7,7 +7,7 @@ use crate::clock;
 use crate::confirm::Receipt;
 use crate::event::Tally;
 use crate::event::Version;
-use crate::outbox::{Late, LateConfirm};
+use crate::outbox::settle::{LateConfirm, PendingConfirmsResult};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
 use crate::relay::open_claim::ClaimedRows;
@@ -125,7 +125,7 @@ impl PendingConfirms {
 
     /// Records the result of an attempt to write pending confirms, and forgets those that need not be written again.
     /// Returns the counts to add to the statistics, leaving out whatever was counted earlier.
-    pub(super) fn record_write(&mut self, attempted: &[LateConfirm], late: &Late) -> Tally {
+    pub(super) fn record_write(&mut self, attempted: &[LateConfirm], late: &PendingConfirmsResult) -> Tally {
         let mut tally = Tally::default();
         for (_, reason) in late.written.iter().filter_map(|row| self.kept.get(row)) {
             tally.published += 1;

@@ -15,10 +15,10 @@ use crate::clock::{self, Throttle};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Identity, Row};
+use crate::outbox::claim::{Batch, ExcludedRows, LeftEvent, NotClaimedReason, WriteProbe};
 use crate::outbox::connect::failure::was_canceled;
-use crate::outbox::{
-    Batch, ExcludedRows, LateConfirm, Left, LeftEvent, Settled, Store, Unsettled, WriteProbe,
-};
+use crate::outbox::settle::{LateConfirm, RejectedRow, SettleResult};
+use crate::outbox::store::Store;
 use crate::policy::{self, Settlement};
 
 use super::Stop;
@@ -121,10 +121,12 @@ impl PendingWrites {
         batch.events.retain(|event| {
             let key = &event.ordering_key;
             let reason = match self.confirms.kept.get(&event.id) {
-                Some((confirm, _)) if applies_to(confirm, event) => Left::Finished("PUBLISHED".into()),
+                Some((confirm, _)) if applies_to(confirm, event) => {
+                    NotClaimedReason::Finished("PUBLISHED".into())
+                }
                 None if key.as_ref().is_some_and(|key| busy_keys.contains(key)) || is_in_flight(event.id) => {
                     busy_keys.extend(key.clone());
-                    Left::Locked(key.clone())
+                    NotClaimedReason::Locked(key.clone())
                 }
                 _ => return true,
             };
@@ -138,7 +140,7 @@ impl PendingWrites {
     ///
     /// # Errors
     /// Fails if too many writes are pending to take another claim.
-    pub(super) fn keep_unwritten(&mut self, rows: &ClaimedRows, settled: Settled) -> Result<()> {
+    pub(super) fn keep_unwritten(&mut self, rows: &ClaimedRows, settled: SettleResult) -> Result<()> {
         self.has_published |= settled.tally.published > 0;
         let refused: HashSet<i64> = settled.refused.iter().map(|unsettled| unsettled.row).collect();
         self.deferred.retain(|row, _| refused.contains(row) || !rows.versions.contains_key(row));
@@ -146,7 +148,7 @@ impl PendingWrites {
         for (row, receipt) in settled.confirmed {
             self.confirms.keep_of(rows, row, receipt, PendingReason::RowLocked);
         }
-        for Unsettled { row, settlement, error, alone } in settled.refused {
+        for RejectedRow { row, settlement, error, alone } in settled.refused {
             match settlement {
                 Settlement::Published(receipt) => {
                     self.confirms.keep_of(rows, row, receipt, PendingReason::RejectedInThisRun)

@@ -9,7 +9,7 @@ use crate::confirm::{Ledger, Receipt, Verdict};
 use crate::event::Event;
 use crate::event::Version;
 use crate::event::last_error;
-use crate::outbox::Late;
+use crate::outbox::settle::PendingConfirmsResult;
 use crate::publisher::JobId;
 use crate::testing::simulated::set_clock;
 
@@ -64,20 +64,20 @@ fn wait(time: Duration) {
     set_clock(Some(clock::now() + time));
 }
 
-fn confirm(row: i64) -> Unsettled {
-    Unsettled { row, settlement: Settlement::Published(receipt()), error: error(), alone: true }
+fn confirm(row: i64) -> RejectedRow {
+    RejectedRow { row, settlement: Settlement::Published(receipt()), error: error(), alone: true }
 }
 
-fn dead(row: i64) -> Unsettled {
-    Unsettled { settlement: Settlement::Dead { fail_count: 3, reason: "why".into() }, ..confirm(row) }
+fn dead(row: i64) -> RejectedRow {
+    RejectedRow { settlement: Settlement::Dead { fail_count: 3, reason: "why".into() }, ..confirm(row) }
 }
 
-fn reject(pending: &mut PendingWrites, it: Unsettled) -> Result<()> {
-    pending.keep_unwritten(&claim(it.row), Settled { refused: vec![it], ..Settled::default() })
+fn reject(pending: &mut PendingWrites, it: RejectedRow) -> Result<()> {
+    pending.keep_unwritten(&claim(it.row), SettleResult { refused: vec![it], ..SettleResult::default() })
 }
 
 fn try_all(pending: &mut PendingWrites, written: &[i64], refused: &[i64], open: &[i64]) -> (u64, u64, u64) {
-    let late = Late {
+    let late = PendingConfirmsResult {
         written: written.into(),
         refused: refused.iter().copied().map(confirm).collect(),
         open: open.into(),
@@ -118,7 +118,7 @@ fn rejected_confirms_have_a_limit_that_does_not_grow_with_the_size_of_a_claim() 
 fn rejected_confirms_are_written_separately_and_after_a_pause() {
     let mut pending = with_pending_confirms(4);
     reject(&mut pending, confirm(1)).unwrap();
-    reject(&mut pending, Unsettled { alone: false, ..confirm(2) }).unwrap();
+    reject(&mut pending, RejectedRow { alone: false, ..confirm(2) }).unwrap();
     assert_eq!(pending.rejected(), Unmarked { events: 2, error: Some(&error()) });
     pending.retries.ran(SECOND / RETRY_PAUSE_FACTOR);
     assert_eq!(
@@ -198,13 +198,13 @@ fn a_rows_back_off_grows_with_each_rejection_of_its_update_and_resets_after_a_wr
     let mut pending = with_pending_confirms(0);
     for _ in 0..2 {
         for (alone, seconds) in [(false, 2), (false, 2), (true, 2), (true, 4), (true, 5), (true, 5)] {
-            reject(&mut pending, Unsettled { alone, ..dead(9) }).unwrap();
+            reject(&mut pending, RejectedRow { alone, ..dead(9) }).unwrap();
             wait((seconds - 1) * SECOND);
             assert_eq!((pending.excluded().rows, pending.excluded().confirmed), (vec![9], vec![]));
             wait(SECOND);
             assert_eq!(pending.excluded(), ExcludedRows::default());
         }
-        pending.keep_unwritten(&claim(9), Settled::default()).unwrap();
+        pending.keep_unwritten(&claim(9), SettleResult::default()).unwrap();
     }
 }
 
@@ -213,7 +213,9 @@ fn an_event_does_not_inherit_the_back_off_of_another_event_in_the_same_row() {
     let mut pending = with_pending_confirms(0);
     reject(&mut pending, dead(9)).unwrap();
     let other_event = ClaimedRows::of(&batch(9, 10, None));
-    pending.keep_unwritten(&other_event, Settled { refused: vec![dead(9)], ..Settled::default() }).unwrap();
+    pending
+        .keep_unwritten(&other_event, SettleResult { refused: vec![dead(9)], ..SettleResult::default() })
+        .unwrap();
     wait(2 * SECOND);
     assert_eq!(pending.excluded(), ExcludedRows::default());
 }
@@ -253,7 +255,10 @@ fn stage_1_skips_a_key_that_a_lost_claim_is_still_sending() {
 fn a_confirm_is_kept_if_its_settle_could_not_lock_the_row_again() {
     let mut pending = with_pending_confirms(0);
     pending
-        .keep_unwritten(&claim(7), Settled { confirmed: vec![(7, receipt())], ..Settled::default() })
+        .keep_unwritten(
+            &claim(7),
+            SettleResult { confirmed: vec![(7, receipt())], ..SettleResult::default() },
+        )
         .unwrap();
     assert_eq!(due(&pending, ConfirmGroup::Fresh), [7]);
 }
@@ -284,7 +289,7 @@ fn tries_begin_at_different_rows_only_after_a_timeout() {
     for (sqlstate, differ) in [("P0001", false), ("57014", true)] {
         let mut pending = with_pending_confirms(0);
         for row in 0..100 {
-            reject(&mut pending, Unsettled { error: error().with_sqlstate(sqlstate), ..confirm(row) })
+            reject(&mut pending, RejectedRow { error: error().with_sqlstate(sqlstate), ..confirm(row) })
                 .unwrap();
         }
         let first_rows: HashSet<_> = (0..10).map(|_| due(&pending, ConfirmGroup::Rejected)[0]).collect();

@@ -9,7 +9,7 @@ use std::time::Instant;
 use log::Level;
 
 use crate::event::{Event, Tally};
-use crate::outbox::Unsettled;
+use crate::outbox::settle::RejectedRow;
 use crate::policy::Settlement;
 
 use super::dedup::{FailureKind, LogDedup, LoggedFailure};
@@ -52,9 +52,9 @@ impl EventLog {
 
     /// Logs the rows whose outcome could not be written, because the database rejected the update. A row that is known
     /// to cause the error gets its own line. Rows that failed together in one statement share a line.
-    pub(crate) fn writes_rejected(&mut self, rejected: &[Unsettled]) {
+    pub(crate) fn writes_rejected(&mut self, rejected: &[RejectedRow]) {
         let mut together = BTreeMap::<String, Vec<i64>>::new();
-        for Unsettled { row, settlement, error, alone } in rejected {
+        for RejectedRow { row, settlement, error, alone } in rejected {
             let kind = if settlement.receipt().is_some() {
                 FailureKind::ConfirmRejected
             } else {

@@ -26,7 +26,8 @@ use crate::error::{Error, Server};
 use crate::event::Reason;
 use crate::event::{Event, Tally};
 use crate::message::Message;
-use crate::outbox::{Peers, Unsettled};
+use crate::outbox::inspect::Peers;
+use crate::outbox::settle::RejectedRow;
 use crate::policy::Settlement;
 use crate::publisher::{ConnectedNode, State};
 use crate::relay::subject;
@@ -220,7 +221,7 @@ impl Reporter {
 
     /// Reports that a claim's outcomes are committed to the table. `rejected` lists the rows whose update the database
     /// rejected.
-    pub(super) fn settled(&mut self, tally: &Tally, rejected: &[Unsettled], took: Duration) {
+    pub(super) fn settled(&mut self, tally: &Tally, rejected: &[RejectedRow], took: Duration) {
         self.tally += *tally;
         self.event_log.writes_rejected(rejected);
         self.emit(Happening::Settled { tally, took });
@@ -417,7 +418,7 @@ impl Reporter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outbox::{Likeness, Peer};
+    use crate::outbox::inspect::{Likeness, Peer};
 
     /// Returns one working relay, with which this relay has nothing in common.
     fn stranger(session: &str) -> Peers {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::scripted::{GRACE, PUBLISH_TIMEOUT, SECOND, Scene, events, events_of_one_key, outage};
 use crate::clock;
 use crate::error::{Error, Kind};
-use crate::outbox::{Batch, Lease, WriteProbe};
+use crate::outbox::claim::{Batch, Lease, WriteProbe};
 use crate::publisher::{State, blocked, lost};
 use crate::relay::claim_size::FIRST_ROWS;
 use crate::relay::concurrency::CLAIMS_MAX;

@@ -3,7 +3,7 @@
 use super::scripted::{PUBLISH_TIMEOUT, SECOND, Scene, events, events_of_one_key};
 use crate::clock;
 use crate::event::last_error::{self, MissingConfirm};
-use crate::outbox::Batch;
+use crate::outbox::claim::Batch;
 use crate::relay::AWAITED_BEFORE_EXIT;
 use crate::relay::key_queues::KeyState;
 use crate::relay::limits::RunLimits;

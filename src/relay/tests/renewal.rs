@@ -1,7 +1,7 @@
 //! Tests how the relay replaces a connection whose token expires.
 
 use super::scripted::{SECOND, Scene, TOKEN_LIFE, events, outage};
-use crate::outbox::Lease;
+use crate::outbox::claim::Lease;
 
 /// Returns a relay whose connection is due for renewal. The broker answers no further login by itself.
 fn due_for_renewal(mut scene: Scene) -> Scene {

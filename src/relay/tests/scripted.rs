@@ -14,9 +14,10 @@ use crate::confirm::{Ledger, Verdict};
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::last_error::MissingConfirm;
 use crate::event::{Event, Outcome, Payload, Row, Tally};
-use crate::outbox::{
-    Batch, Chain, ClaimRequest, ClaimResult, ClaimScope, Late, LateConfirm, Lease, Peers, Settled, Store,
-};
+use crate::outbox::claim::{Batch, Chain, ClaimRequest, ClaimScope, Lease};
+use crate::outbox::inspect::Peers;
+use crate::outbox::settle::{LateConfirm, PendingConfirmsResult, SettleResult};
+use crate::outbox::store::{ClaimResult, Store};
 use crate::policy::Settlement;
 use crate::publisher::{Job, JobId, JobResult, NodeOrder, State, TokenExpiry};
 use crate::relay::Stop;
@@ -304,7 +305,11 @@ impl Store for Scripted {
         settlements
     }
 
-    fn wait_for_settle(&mut self, task: &mut Self::Settling, _: Instant) -> Option<Result<Timed<Settled>>> {
+    fn wait_for_settle(
+        &mut self,
+        task: &mut Self::Settling,
+        _: Instant,
+    ) -> Option<Result<Timed<SettleResult>>> {
         let mut servers = self.servers();
         servers.step();
         if let Err(error) = &servers.commit {
@@ -323,13 +328,17 @@ impl Store for Scripted {
             servers.committed.push((*row, word));
         }
         servers.committed.sort_unstable();
-        Some(Ok(Timed { value: Settled { tally, ..Settled::default() }, took: STEP }))
+        Some(Ok(Timed { value: SettleResult { tally, ..SettleResult::default() }, took: STEP }))
     }
 
-    fn write_late(&mut self, due: Vec<LateConfirm>, _: &dyn Fn() -> bool) -> Option<Result<Late>> {
+    fn write_late(
+        &mut self,
+        due: Vec<LateConfirm>,
+        _: &dyn Fn() -> bool,
+    ) -> Option<Result<PendingConfirmsResult>> {
         let written: Vec<i64> = due.iter().map(|confirm| confirm.row).collect();
         self.servers().written_late.extend(&written);
-        Some(Ok(Late { written, ..Late::default() }))
+        Some(Ok(PendingConfirmsResult { written, ..PendingConfirmsResult::default() }))
     }
 
     fn take_peers(&mut self) -> Option<Peers> {

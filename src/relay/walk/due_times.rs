@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::outbox::ClaimScope;
+use crate::outbox::claim::ClaimScope;
 
 use super::COMMIT_DELAY;
 

@@ -13,7 +13,7 @@ use std::iter::from_fn;
 use std::time::Duration;
 
 use crate::clock::Throttle;
-use crate::outbox::{Batch, ClaimScope, FEW_EVENTS, Head};
+use crate::outbox::claim::{Batch, ClaimScope, FEW_EVENTS, Head};
 use crate::relay::key_queues::{KeyState, KeysLeft};
 
 /// While this many keys wait to be resumed, the pass and the sweep wait.

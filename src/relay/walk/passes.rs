@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use crate::clock;
-use crate::outbox::{Batch, ClaimScope, Expected, FEW_EVENTS, ScanKind};
+use crate::outbox::claim::{Batch, ClaimScope, Expected, FEW_EVENTS, ScanKind};
 
 use super::scan::Scan;
 use super::{COMMIT_DELAY, START};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::outbox::{Batch, CHEAP_TIME, ClaimScope, Expected, FEW_EVENTS, ScanKind};
+use crate::outbox::claim::{Batch, CHEAP_TIME, ClaimScope, Expected, FEW_EVENTS, ScanKind};
 
 /// A search of the whole table is repeated at every poll if it read fewer than this many rows that could not be sent,
 /// and took less than [`CHEAP_TIME`].

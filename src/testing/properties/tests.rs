@@ -81,7 +81,8 @@ proptest! {
 
     #[test]
     fn a_malformed_connection_string_shows_no_piece_of_its_password(text in malformed()) {
-        static CONFIG: LazyLock<Settings> = LazyLock::new(|| Settings::builder("postgres://h", "amqp://h").build().unwrap());
+        static CONFIG: LazyLock<Settings> =
+            LazyLock::new(|| Settings::builder("postgres://h", "amqp://h").build().unwrap());
         let mut database = CONFIG.database.clone();
         database.url = crate::config::Secret::new(&text);
         let shown = format!(

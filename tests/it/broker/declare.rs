@@ -128,7 +128,7 @@ fn a_connection_that_ends_while_a_deleted_exchange_is_declared_again_fails_no_ev
         let before = proxy.bytes(Direction::ToServer);
         world.insert("order.paid", "{}");
         wait_until("the event has ended", DEADLINE, || {
-            relay.tick(&Stop::new());
+            let _ = relay.tick(&Stop::new());
             (world.count("WAITING") == 0).then_some(())
         });
         proxy.bytes(Direction::ToServer) - before

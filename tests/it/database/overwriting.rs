@@ -4,10 +4,10 @@
 use std::thread;
 use std::time::Duration;
 
+use outboxd::Settings;
 use outboxd::policy::Settlement;
-use outboxd::testing::claims::{self, Claim, Scope};
+use outboxd::testing::claims::{self, Claim, Claimer, Scope};
 use outboxd::testing::settles::{Confirm, Settled, published, settle, settle_late};
-use outboxd::{Outbox, Settings};
 
 use super::refusing::refusals;
 use crate::harness::wait_until;
@@ -18,13 +18,13 @@ const RETENTIONS: [&str; 2] = ["none", "0s"];
 
 const NO_KEY: &str = "alter table event_outbox drop constraint event_outbox_pkey, alter id drop identity;";
 
-fn outbox(url: &str, retention: &str) -> Outbox {
-    Outbox::with(&Settings::builder(url, "amqp://localhost").set("retention", retention).build().unwrap())
+fn claimer(url: &str, retention: &str) -> Claimer {
+    Claimer::with(&Settings::builder(url, "amqp://localhost").set("retention", retention).build().unwrap())
 }
 
 /// Claims all due events, and expects `count` of them.
-fn claim(outbox: &mut Outbox, count: usize) -> Claim {
-    let claim = claims::claim(outbox, &Scope::After(0)).unwrap();
+fn claim(claimer: &mut Claimer, count: usize) -> Claim {
+    let claim = claims::claim(claimer, &Scope::After(0)).unwrap();
     assert_eq!(claim.ids.len(), count);
     claim
 }
@@ -73,9 +73,9 @@ fn no_outcome_changes_a_finished_row() {
         write(&mut world, "event_outbox", "6, 6", "WAITING");
         let before = contents(&mut world, "event_outbox");
         for retention in RETENTIONS {
-            let mut outbox = outbox(&role.url, retention);
-            let claim = claim(&mut outbox, 1);
-            assert_eq!(settle(&mut outbox, claim, outcomes()).unwrap().tally.gone, 5);
+            let mut claimer = claimer(&role.url, retention);
+            let claim = claim(&mut claimer, 1);
+            assert_eq!(settle(&mut claimer, claim, outcomes()).unwrap().tally.gone, 5);
             assert_eq!(contents(&mut world, "event_outbox"), before, "{change} {select} {retention}");
         }
     }
@@ -88,11 +88,11 @@ fn no_outcome_changes_a_row_with_the_same_ctid_in_another_partition() {
         let mut world = World::new();
         world.sql("create table child () inherits (event_outbox)");
         write(&mut world, "event_outbox", "1, 5", "WAITING");
-        let mut outbox = outbox(&world.database.url, "none");
-        let claim = claim(&mut outbox, 5);
+        let mut claimer = claimer(&world.database.url, "none");
+        let claim = claim(&mut claimer, 5);
         write(&mut world, "child", ids, status);
         let before = contents(&mut world, "child");
-        let settled = settle(&mut outbox, claim, outcomes()).unwrap();
+        let settled = settle(&mut claimer, claim, outcomes()).unwrap();
         assert_eq!((settled.tally.published, settled.tally.expired), (1, 1), "{status}");
         assert_eq!(contents(&mut world, "child"), before);
     }
@@ -104,10 +104,10 @@ fn a_confirm_neither_marks_nor_deletes_an_unsent_row_that_got_its_id_after_the_c
         let mut world = World::new();
         world.sql(NO_KEY);
         write(&mut world, "event_outbox", "1, 1", "WAITING");
-        let mut outbox = outbox(&world.database.url, retention);
-        let claim = claim(&mut outbox, 1);
+        let mut claimer = claimer(&world.database.url, retention);
+        let claim = claim(&mut claimer, 1);
         write(&mut world, "event_outbox", "1, 1", "WAITING");
-        let settled = settle(&mut outbox, claim, vec![(1, published())]).unwrap();
+        let settled = settle(&mut claimer, claim, vec![(1, published())]).unwrap();
         assert_eq!((rejected(&settled), world.count("WAITING")), (vec![1], 2), "{retention}");
     }
 }
@@ -121,10 +121,10 @@ fn a_single_outcome_that_a_trigger_undoes_is_reported_as_not_written() {
         write(&mut world, "event_outbox", "1, 5", "WAITING");
         let undoes = format!("new.{column} := old.{column}; return new");
         world.sql(&refusals(row)[0].replace("raise exception 'not this one'", &undoes));
-        let mut outbox = outbox(&world.database.url, "none");
-        let claim = claim(&mut outbox, 5);
+        let mut claimer = claimer(&world.database.url, "none");
+        let claim = claim(&mut claimer, 5);
         let outcome = outcomes().into_iter().filter(|it| it.0 == row).collect();
-        assert_eq!(rejected(&settle(&mut outbox, claim, outcome).unwrap()), [row], "{column}");
+        assert_eq!(rejected(&settle(&mut claimer, claim, outcome).unwrap()), [row], "{column}");
     }
 }
 
@@ -142,8 +142,8 @@ fn after_a_rejected_row_a_settle_leaves_the_rows_that_others_have_changed_or_loc
     // Row 8 looks retried too, but it was claimed before its due time because it has expired.
     world.sql("update event_outbox set status = 'FAILED', available_at = 'infinity', expired_at = now() where id = 8");
     world.sql(&refusals(1)[0]);
-    let mut outbox = outbox(&world.database.url, "none");
-    let claim = claim(&mut outbox, 8);
+    let mut claimer = claimer(&world.database.url, "none");
+    let claim = claim(&mut claimer, 8);
     let mut settlements = Vec::from_iter((1..=7).map(|row| (row, published())));
     settlements.push((8, Settlement::Expired { reason: "why".into() }));
 
@@ -161,7 +161,7 @@ fn after_a_rejected_row_a_settle_leaves_the_rows_that_others_have_changed_or_loc
         wait_until("both sessions wait", DEADLINE, || {
             (world.client.execute(waiting, &[]).unwrap() == 2).then_some(())
         });
-        settle(&mut outbox, claim, settlements).unwrap()
+        settle(&mut claimer, claim, settlements).unwrap()
     });
 
     assert_eq!(rejected(&settled), [1]);
@@ -175,6 +175,6 @@ fn a_late_confirm_stays_pending_while_another_relay_has_its_row() {
     let mut world = World::new();
     let row = world.insert("t", "{}");
     world.sql("begin; select from event_outbox for no key update");
-    let late = settle_late(&mut outbox(&world.database.url, "none"), &[Confirm::of(row)]).unwrap();
+    let late = settle_late(&mut claimer(&world.database.url, "none"), &[Confirm::of(row)]).unwrap();
     assert_eq!((late.written, late.rejected, late.pending), (vec![], vec![], vec![row]));
 }

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use outboxd::Outbox;
 use outboxd::policy::Settlement;
-use outboxd::testing::claims::{Scope, claim};
+use outboxd::testing::claims::{Claimer, Scope, claim};
 use outboxd::testing::settles::{published, settle};
 
 use crate::database::{EVENTS, goes_on, lines};
@@ -166,8 +165,8 @@ fn an_outcome_counts_as_written_only_if_the_updated_row_shows_it() {
         let ids: Vec<i64> = (0..5).map(|_| world.insert("any", "{}")).collect();
         let trigger = refusals(0)[0].replace("raise exception 'not this one'", keeps);
         world.sql(&trigger.replace("(old.id = 0)", "(true)"));
-        let mut outbox = Outbox::with(&world.settings());
-        let claim = claim(&mut outbox, &Scope::After(0)).unwrap();
+        let mut claimer = Claimer::with(&world.settings());
+        let claim = claim(&mut claimer, &Scope::After(0)).unwrap();
         let reason = String::from("why");
         let outcomes = [
             published(),
@@ -177,7 +176,7 @@ fn an_outcome_counts_as_written_only_if_the_updated_row_shows_it() {
             Settlement::Unconfirmed { backoff: None, reason: "unconfirmed x1: no confirm".into() },
         ];
         let settlements = ids.iter().copied().zip(outcomes).collect();
-        let settled = settle(&mut outbox, claim, settlements).unwrap();
+        let settled = settle(&mut claimer, claim, settlements).unwrap();
         let refused: Vec<i64> = settled.rejected.iter().map(|it| it.row).collect();
         let expected: Vec<i64> = unwritten.iter().map(|place| ids[*place]).collect();
         assert_eq!(refused, expected, "{keeps}");

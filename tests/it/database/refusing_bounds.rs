@@ -1,9 +1,8 @@
 //! The limits of a rejected update's effects: on time, on other rows, on the log and on the counts.
 
-use outboxd::Outbox;
 use outboxd::policy::Settlement;
 use outboxd::relay::{Relay, Stop};
-use outboxd::testing::claims::{Scope, claim};
+use outboxd::testing::claims::{Claimer, Scope, claim};
 use outboxd::testing::settles::{published, settle};
 
 use super::refusing::refusals;
@@ -168,14 +167,14 @@ mod slow {
         let slow =
             refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
         world.sql(&slow.replace("(old.id = 0)", "(true)"));
-        let mut outbox = Outbox::with(&world.settings());
-        let claim = claim(&mut outbox, &Scope::After(0)).unwrap();
+        let mut claimer = Claimer::with(&world.settings());
+        let claim = claim(&mut claimer, &Scope::After(0)).unwrap();
         let outcome = |id: &i64| {
             let is_unsent = id % 4 == 0;
             (*id, if is_unsent { Settlement::Released } else { published() })
         };
         let settlements: Vec<_> = ids.iter().map(outcome).collect();
-        let settled = settle(&mut outbox, claim, settlements).unwrap();
+        let settled = settle(&mut claimer, claim, settlements).unwrap();
         let refused = settled.rejected;
         assert!(refused.iter().any(|it| !it.alone), "{refused:?}");
         assert!(refused.iter().all(|it| it.row % 4 != 0), "{refused:?}");

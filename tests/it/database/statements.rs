@@ -137,12 +137,10 @@ fn the_server_and_the_relay_build_the_same_text_for_a_destination() {
         {
             let in_sql: String =
                 world.client.query_one(&statement, &[&exchange, &routing_key, &ordering_key]).unwrap().get(0);
-            let event = Event {
-                exchange: fetched(exchange),
-                routing_key: fetched(routing_key),
-                ordering_key: fetched(ordering_key),
-                ..Event::new(1, "01", "order.paid")
-            };
+            let mut event = Event::new(1, "01", "order.paid");
+            event.exchange = fetched(exchange);
+            event.routing_key = fetched(routing_key);
+            event.ordering_key = fetched(ordering_key);
             let in_rust = DestinationText::of(&event);
             assert_eq!(in_rust.full(), in_sql, "{event:?}");
             assert_eq!(in_rust.has_own_routing_key, routing_key.is_some_and(|key| !key.is_empty()));

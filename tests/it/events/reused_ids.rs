@@ -131,7 +131,7 @@ mod slow {
                  values ('1', $1::text, '{payload}', {created_at}, {routing_key})"
                 );
                 world.client.execute(&sql, &[&queue]).unwrap();
-                relay.tick(&Stop::new());
+                let _ = relay.tick(&Stop::new());
             }
             assert_eq!(bodies(&world, &queue), ["old", "new"], "{created_at}");
         }

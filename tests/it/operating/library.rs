@@ -6,6 +6,7 @@ use std::time::Duration;
 use outboxd::config::Pattern;
 use outboxd::error::Kind;
 use outboxd::outbox::{Changes, Deadline, Filter, Purge, Reference, Retry, Skip, Status};
+use outboxd::relay::Reason;
 use outboxd::{Outbox, Settings};
 
 use super::{DEAD, EXPIRED, FAILED, PUBLISHED, SKIPPED, WAITING, contents, sending, write};
@@ -283,4 +284,15 @@ fn a_retry_or_skip_fails_if_it_leaves_an_event_but_not_if_it_is_repeated() {
             assert!(error.kind() == Kind::Unchanged && error.what().contains(why), "{command:?}: {error}");
         }
     }
+}
+
+#[test]
+fn a_filter_with_only_a_cause_selects_the_events_that_failed_for_that_reason() {
+    let mut world = World::new();
+    let rows = ["NO_ROUTE (312)", "NOT_FOUND (404): unroutable"]
+        .map(|error| world.insert_with("t", "{}", "status, last_error", &format!("'DEAD', '{error}'")));
+    let filter = Filter { cause: Some(Reason::Unroutable), ..Filter::default() };
+    assert!(!filter.is_empty());
+    try_run(&world.database.url, Command::Skip, filter, |_| true).unwrap();
+    assert_eq!(rows.map(|row| world.row(row).status), ["SKIPPED", "DEAD"]);
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use outboxd::Outbox;
+use outboxd::testing::claims::Claimer;
 use outboxd::testing::settles::{Confirm, settle_late};
 
 use crate::harness::{unique, wait_until};
@@ -34,14 +34,14 @@ fn a_late_confirm_does_not_publish_an_event_after_an_operators_retry_or_a_newer_
         let output = world.outboxd(&[&["retry", "--id", &id.to_string()], further].concat());
         assert_eq!(output.code, Some(0), "{output:?}");
     }
-    let mut outbox = Outbox::with(&world.settings());
+    let mut claimer = Claimer::with(&world.settings());
     let all: Vec<Confirm> = ids.iter().copied().map(Confirm::of).collect();
-    let late = settle_late(&mut outbox, &all).unwrap();
+    let late = settle_late(&mut claimer, &all).unwrap();
     assert_eq!((late.written, late.rejected, late.pending), (vec![tried_before, waiting], vec![], vec![]));
     assert_eq!(world.published(), 2);
     // If the row already showed the retry when it was claimed, the confirm belongs to the new attempt and is written.
     let of_it = Confirm { retried: world.row(retried).last_error, ..Confirm::of(retried) };
-    assert_eq!(settle_late(&mut outbox, &[of_it]).unwrap().written, [retried]);
+    assert_eq!(settle_late(&mut claimer, &[of_it]).unwrap().written, [retried]);
 }
 
 #[test]
@@ -54,9 +54,9 @@ fn a_row_that_rejects_its_late_confirm_does_not_keep_other_rows_from_being_marke
         ids[1]
     );
     world.sql(&sql);
-    let mut outbox = Outbox::with(&world.settings());
+    let mut claimer = Claimer::with(&world.settings());
     let confirmed: Vec<Confirm> = ids.iter().copied().map(Confirm::of).collect();
-    let late = settle_late(&mut outbox, &confirmed).unwrap();
+    let late = settle_late(&mut claimer, &confirmed).unwrap();
     let [refused] = &late.rejected[..] else { panic!("{late:?}") };
     assert!(refused.row == ids[1] && refused.error.to_string().contains("odd"), "{refused:?}");
     assert_eq!((late.written, late.pending), (vec![ids[0], ids[2]], vec![ids[1]]));
@@ -78,18 +78,18 @@ fn a_row_whose_update_waits_for_a_lock_delays_other_late_confirms_only_briefly()
                  execute function waits();
              select pg_advisory_lock(7)"
     ));
-    let mut outbox = Outbox::with(&world.settings());
+    let mut claimer = Claimer::with(&world.settings());
     let all: Vec<Confirm> = ids.iter().copied().map(Confirm::of).collect();
     // On a slow machine this may take more than one call.
     let mut open = all;
     wait_until("all others are written, and it is found", DEADLINE, || {
-        let late = settle_late(&mut outbox, &open).unwrap();
+        let late = settle_late(&mut claimer, &open).unwrap();
         open.retain(|it| late.pending.contains(&it.row));
         (open.len() == 1 && late.rejected.iter().any(|it| it.row == waits && it.alone)).then_some(())
     });
     assert_eq!((world.published(), open[0].row), (MANY - 1, waits));
     world.sql("select pg_advisory_unlock(7)");
-    assert_eq!(settle_late(&mut outbox, &open).unwrap().written, [waits]);
+    assert_eq!(settle_late(&mut claimer, &open).unwrap().written, [waits]);
 }
 
 /// These tests need a large table, or a writer that keeps a core busy.

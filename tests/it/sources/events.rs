@@ -177,7 +177,7 @@ fn an_embedded_relay_moves_rows_through_a_transaction_pooler() {
     let mut relay = Relay::with(builder().source(source.payload("body::int")).build().unwrap());
     assert_eq!(relay.tick(&Stop::new()).tally.published, 2);
     app.sql("update app set body = '2'");
-    relay.tick(&Stop::new());
+    let _ = relay.tick(&Stop::new());
     assert_eq!(app.sorted_bodies(), ["1", "2", "3"]);
 }
 

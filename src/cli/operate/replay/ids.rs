@@ -11,7 +11,9 @@ use crate::cli::print;
 use crate::cli::secrets::why;
 use crate::config::settings::given::holds_password;
 use crate::error::Error;
-use crate::outbox::{Outbox, Reference, Status, listed};
+use crate::outbox::operate::listed;
+use crate::outbox::operate::named;
+use crate::outbox::{Outbox, Reference, Status};
 use crate::replay::Rows;
 
 /// The number of ids that are looked up in the outbox at once.
@@ -69,7 +71,7 @@ impl FoundRows {
     fn add(&mut self, outbox: &mut Outbox, entries: Vec<InputEvent>) -> Result<(), Error> {
         let names: Vec<_> =
             entries.iter().filter(|entry| entry.row.is_none()).map(|entry| entry.name.clone()).collect();
-        let mut named = outbox.named(&names)?.into_iter();
+        let mut named = named::named(outbox, &names)?.into_iter();
         let rows: Vec<Vec<i64>> = entries
             .iter()
             .map(|entry| match entry.row {

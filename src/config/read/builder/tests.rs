@@ -185,3 +185,11 @@ fn no_debug_output_shows_a_header_or_a_body() {
     shown += &format!(" {:?}", builder.build().unwrap());
     assert!(!shown.contains("secret") && shown.contains("orders") && shown.contains("mails"), "{shown}");
 }
+
+#[test]
+fn the_problems_of_a_builder_become_one_error_of_the_crate() {
+    let build = || -> crate::Result<Settings> { Ok(builder().set("workers", 0).set("window", 0).build()?) };
+    let error = build().unwrap_err();
+    assert_eq!(error.kind(), crate::error::Kind::Configuration);
+    assert!(error.what().starts_with("workers \"0\"") && error.what().contains("; window \"0\""), "{error}");
+}

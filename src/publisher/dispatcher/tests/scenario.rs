@@ -61,9 +61,9 @@ impl Scenario {
             };
             self.natures.insert(key, self.broker.nature(&message));
             let mut job = Job::new(key, message);
-            job.alone = self.chance.one_in(12);
+            job.isolated = self.chance.one_in(12);
             job.is_suspect = self.chance.one_in(4);
-            job.risky = (job.alone || job.is_suspect) && self.chance.one_in(2);
+            job.exclusive = (job.isolated || job.is_suspect) && self.chance.one_in(2);
             job.probe_wait = self.chance.one_in(12).then_some(std::time::Duration::from_secs(1));
             job
         });

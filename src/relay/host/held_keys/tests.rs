@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::event::Event;
-use crate::outbox::Chain;
+use crate::outbox::claim::Chain;
 use crate::testing::simulated::set_clock;
 
 /// Each claim takes this long.

@@ -4,7 +4,7 @@ use crossbeam_channel::{never, unbounded};
 
 use super::*;
 use crate::event::Row;
-use crate::outbox::Chain;
+use crate::outbox::claim::Chain;
 use crate::testing::simulated::set_clock;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -93,7 +93,7 @@ fn taken(event_id: &str) -> Batch {
 
 /// Returns the result of a claim that has found this event behind an earlier one of its key.
 fn held_back(event_id: &str) -> Batch {
-    let reason = Left::Held(KEY.into());
+    let reason = NotClaimedReason::Held(KEY.into());
     let left = vec![LeftEvent { event_id: event_id.into(), event_type: Some("t".into()), reason }];
     Batch { left, ..Batch::default() }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::config::Settings;
-use crate::outbox::SPAN_MAX;
+use crate::outbox::claim::SPAN_MAX;
 use crate::outbox::tests::rows::{ModelRow, ModelStatus, event_id, micros};
 
 use super::faults::{FaultMix, lose_connections};

@@ -13,9 +13,12 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::event::Outcome;
 use crate::event::last_error::MissingConfirm;
+use crate::outbox::claim::{ClaimRequest, Lease};
+use crate::outbox::inspect::Peers;
+use crate::outbox::settle::{LateConfirm, PendingConfirmsResult, SettleResult};
+use crate::outbox::store::{ClaimResult, Store};
 use crate::outbox::tests::rows::ModelDatabase;
 use crate::outbox::tests::sessions::{ModelClaim, ModelClaiming, ModelOutbox, ModelSettling, Wire};
-use crate::outbox::{ClaimRequest, ClaimResult, Late, LateConfirm, Lease, Peers, Settled, Store};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{BrokerHub, ModelledConnector, Session};
 use crate::publisher::{Job, JobId, JobResult, NodeOrder, State};
@@ -146,11 +149,15 @@ impl<'y> Store for ModelOutbox<'y> {
         &mut self,
         settling: &mut Self::Settling,
         until: Instant,
-    ) -> Option<Result<Timed<Settled>>> {
+    ) -> Option<Result<Timed<SettleResult>>> {
         Self::wait_for_settle(self, settling, until)
     }
 
-    fn write_late(&mut self, due: Vec<LateConfirm>, _: &dyn Fn() -> bool) -> Option<Result<Late>> {
+    fn write_late(
+        &mut self,
+        due: Vec<LateConfirm>,
+        _: &dyn Fn() -> bool,
+    ) -> Option<Result<PendingConfirmsResult>> {
         // The modelled table never reuses an id, so it uses a row's id as the identity of the event in that row.
         assert!(due.iter().all(|it| it.row == it.version.identity));
         Some(self.settle_late(&due))

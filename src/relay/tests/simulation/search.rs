@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::config::OnDead;
-use crate::outbox::SPAN_MAX;
+use crate::outbox::claim::SPAN_MAX;
 use crate::outbox::tests::rows::ModelStatus;
 
 use super::faults::FaultMix;

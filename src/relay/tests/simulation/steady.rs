@@ -9,7 +9,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::outbox::SPAN_MAX;
+use crate::outbox::claim::SPAN_MAX;
 use crate::outbox::tests::rows::{ModelRow, ModelStatus};
 
 use super::checks;

@@ -71,7 +71,7 @@ fn repeated_backlogs_do_not_pile_up_connections_to_a_silent_first_host() {
     for backlogs in 1..=4 {
         world.insert_many(&queue, 50);
         wait_until("the backlog is published", DEADLINE, || {
-            relay.tick(&Stop::new());
+            let _ = relay.tick(&Stop::new());
             (world.published() == backlogs * 50).then_some(())
         });
         world.sql(end_sessions);

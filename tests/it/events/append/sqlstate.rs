@@ -1,6 +1,9 @@
 //! An error from the server keeps its SQLSTATE, so that a caller can decide whether to repeat its transaction.
 
+use std::error::Error as _;
+
 use outboxd::error::Kind;
+use outboxd::postgres::error::DbError;
 use outboxd::{NewEvent, Outbox, Settings, append, inbox};
 use postgres::IsolationLevel;
 
@@ -19,6 +22,7 @@ fn only_an_event_that_the_server_rejects_has_a_sqlstate() {
         append(&mut tx, &first).unwrap();
         let error = append(&mut tx, &event).unwrap_err();
         assert_eq!((error.kind(), error.sqlstate()), (kind, sqlstate), "{error}");
+        assert!(error.source().is_none(), "the server's report may quote the payload: {error}");
     }
 }
 
@@ -34,6 +38,8 @@ fn a_serialization_failure_has_another_sqlstate_than_a_lost_session() {
     world.sql("insert into event_inbox values ('billing', 'e')");
     let error = inbox::first_time(&mut tx, "billing", "e").unwrap_err();
     assert_eq!((error.kind(), error.sqlstate()), (Kind::Conflict, Some("40001")), "{error}");
+    let report = error.source().and_then(|source| source.downcast_ref::<DbError>());
+    assert_eq!(report.map(|report| report.code().code()), Some("40001"));
     drop(tx);
 
     let mut tx = client.transaction().unwrap();

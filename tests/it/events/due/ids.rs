@@ -1,7 +1,6 @@
 //! The relay handles any row id, and an `event_id` column of any text type.
 
-use outboxd::Outbox;
-use outboxd::testing::claims::{Scope, claim};
+use outboxd::testing::claims::{Claimer, Scope, claim};
 
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
@@ -39,11 +38,11 @@ mod slow {
             let id = world.insert("t", "{}");
             let event_id = world.row(id).event_id;
 
-            let mut outbox = Outbox::with(&world.settings());
+            let mut claimer = Claimer::with(&world.settings());
             let asked = Scope::Events(vec![event_id.clone(), "missing".into()]);
-            let claim = claim(&mut outbox, &asked).unwrap();
+            let claim = claim(&mut claimer, &asked).unwrap();
             assert_eq!((&claim.ids, &claim.not_found), (&vec![id], &vec!["missing".into()]), "{kind}");
-            drop((claim, outbox));
+            drop((claim, claimer));
 
             // PostgreSQL publishes a session's statistics soon after it ends. Two index scans look for the events, and one
             // finds out why the missing event was not claimed.

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 
+use outboxd::Settings;
 use outboxd::config::{Builder, OnDead};
-use outboxd::testing::claims::{self, Claim, Scope};
-use outboxd::{Outbox, Settings};
+use outboxd::testing::claims::{self, Claim, Claimer, Scope};
 use postgres::Client;
 
 use super::{insert_chain, insert_keys, set};
@@ -15,9 +15,9 @@ use crate::world::{DEADLINE, World};
 
 const FROM_THE_START: Scope = Scope::After(0);
 
-/// Returns an `Outbox` for the database at `url`, with `change` applied to its settings.
-fn outbox(url: &str, change: impl FnOnce(Builder) -> Builder) -> Outbox {
-    Outbox::with(&change(Settings::builder(url, "amqp://localhost")).build().unwrap())
+/// Returns a `Claimer` for the database at `url`, with `change` applied to its settings.
+fn claimer(url: &str, change: impl FnOnce(Builder) -> Builder) -> Claimer {
+    Claimer::with(&change(Settings::builder(url, "amqp://localhost")).build().unwrap())
 }
 
 /// Locks rows as another relay's claim does, until the transaction ends.
@@ -68,9 +68,9 @@ impl Gate {
 
     /// Starts a claim, runs `meanwhile` while the claim is paused, and returns the claim's result.
     fn claim(&mut self, meanwhile: impl FnOnce(&mut Client, [i64; 2])) -> Claim {
-        let mut outbox = outbox(&self.url, |builder| builder);
+        let mut claimer = claimer(&self.url, |builder| builder);
         thread::scope(|scope| {
-            let claim = scope.spawn(|| claims::claim(&mut outbox, &FROM_THE_START).unwrap());
+            let claim = scope.spawn(|| claims::claim(&mut claimer, &FROM_THE_START).unwrap());
             let stands = "select count(*) from pg_stat_activity where datname = current_database() \
                  and wait_event = 'PgSleep'";
             let client = &mut self.world.client;
@@ -125,9 +125,9 @@ fn a_claim_omits_an_event_if_the_claim_on_its_predecessor_is_rolled_back_meanwhi
     assert!(!claim.ids.contains(&second), "{claim:?}");
     drop(claim);
     // PostgreSQL unlocks the rows of a dropped claim only once it notices the closed session.
-    let mut outbox = outbox(&gate.world.database.url, |builder| builder);
+    let mut claimer = claimer(&gate.world.database.url, |builder| builder);
     let both = wait_until("the rows are free", DEADLINE, || {
-        let claim = claims::claim(&mut outbox, &FROM_THE_START).unwrap();
+        let claim = claims::claim(&mut claimer, &FROM_THE_START).unwrap();
         (claim.ids.len() == 3).then_some(claim.ids)
     });
     assert_eq!(both[..2], [first, second]);
@@ -224,8 +224,8 @@ fn a_claim_takes_the_events_of_each_key_up_to_the_first_that_is_locked_or_not_du
                 expected.push(*id);
             }
         }
-        let mut outbox = outbox(&world.database.url, |builder| builder.on_dead(on_dead));
-        let claim = claims::claim(&mut outbox, &FROM_THE_START).unwrap();
+        let mut claimer = claimer(&world.database.url, |builder| builder.on_dead(on_dead));
+        let claim = claims::claim(&mut claimer, &FROM_THE_START).unwrap();
         let story = || format!("round {round}: {rows:?} {states:?} {keys:?} locked {locked:?} {on_dead:?}");
         assert_eq!(claim.ids, expected, "{}", story());
         for chain in &claim.chains {
@@ -257,8 +257,8 @@ fn concurrent_claims_never_take_events_of_the_same_key() {
     let keys: Vec<String> = (0..200).map(|_| format!("k{}", dice.below(7))).collect();
     let keys: Vec<Option<&str>> = keys.iter().map(|it| Some(it.as_str())).collect();
     let rows = insert_keys(&mut world.client, "t", &keys);
-    let mut outboxes: Vec<Outbox> = (3..6)
-        .map(|rows_max| outbox(&world.database.url, |builder| builder.set("batch_rows", rows_max)))
+    let mut claimers: Vec<Claimer> = (3..6)
+        .map(|rows_max| claimer(&world.database.url, |builder| builder.set("batch_rows", rows_max)))
         .collect();
     let key_of: BTreeMap<i64, &str> = rows.iter().copied().zip(keys.iter().flatten().copied()).collect();
     let mut next: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
@@ -273,7 +273,7 @@ fn concurrent_claims_never_take_events_of_the_same_key() {
             1 => Scope::After(after),
             _ => FROM_THE_START,
         };
-        let claim = claims::claim(&mut outboxes[dice.below(3)], &scope).unwrap();
+        let claim = claims::claim(&mut claimers[dice.below(3)], &scope).unwrap();
         after = claim.more_after.unwrap_or(0);
         let mut ahead: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
         for &id in &claim.ids {
@@ -303,8 +303,8 @@ fn a_claim_locks_no_event_of_a_key_that_is_held_back() {
         set(&mut world.client, &rows[..1], change);
     }
     let free = insert_chain(&mut world.client, "t", Some("free"), 2);
-    let mut outbox = outbox(&world.database.url, |builder| builder);
-    let claim = claims::claim(&mut outbox, &FROM_THE_START).unwrap();
+    let mut claimer = claimer(&world.database.url, |builder| builder);
+    let claim = claims::claim(&mut claimer, &FROM_THE_START).unwrap();
     assert_eq!(claim.ids, free);
     let unlocked = world.client.query("select from event_outbox for no key update skip locked", &[]).unwrap();
     assert_eq!(unlocked.len(), 6);

@@ -142,7 +142,7 @@ fn an_application_can_drive_its_own_relay_loop_with_a_wake_up_listener() {
     let until = Instant::now() + DEADLINE;
     while world.row(id).status != "PUBLISHED" && Instant::now() < until {
         stop.wait_for_nudge(until);
-        relay.tick(&stop);
+        let _ = relay.tick(&stop);
     }
     assert_eq!(world.row(id).status, "PUBLISHED");
     let began = Instant::now();

@@ -151,7 +151,7 @@ fn an_observer_sees_each_event_and_each_tick() {
             _ => return,
         });
     });
-    relay.tick(&Stop::new());
+    let _ = relay.tick(&Stop::new());
     relay.close();
     let told: Vec<String> = told.into_iter().collect();
     assert_eq!(told.len(), 2, "{told:?}");
@@ -190,7 +190,7 @@ fn an_observer_sees_each_step_of_a_tick_with_its_duration() {
             let _ = counts.send("alive".into());
         }
     });
-    relay.tick(&Stop::new());
+    let _ = relay.tick(&Stop::new());
     relay.close();
     let told: Vec<String> = told.into_iter().collect();
     let (alive, told): (Vec<String>, Vec<String>) = told.into_iter().partition(|it| it == "alive");

@@ -14,12 +14,12 @@ use crate::error::remedy::Remedy;
 use crate::error::{Error, Kind, Result};
 use crate::shell::DEFAULT_TABLE;
 
-use super::PooledSession;
-use super::connect::failure::{failure, of_application};
-use super::connect::session::SessionOpener;
-use super::sql::{self, ClientExt, quoted_table, render, values, with_parts};
-use super::table::function::Function;
-use super::table::{init_command, widen_event_id};
+use crate::outbox::connect::failure::{failure, of_application};
+use crate::outbox::connect::session::SessionOpener;
+use crate::outbox::pool::PooledSession;
+use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
+use crate::outbox::table::function::Function;
+use crate::outbox::table::{init_command, widen_event_id};
 use new_event::{Due, NewEvent};
 
 /// One statement sends at most this many events to the server.

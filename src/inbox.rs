@@ -36,12 +36,12 @@ use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result};
 use crate::message::SHORT_STRING_MAX;
 
-use super::bisect::Bisect;
-use super::connect::cause::is_vetoed;
-use super::connect::failure::{failure, failure_needing, of_application};
-use super::connect::session::SessionOpener;
-use super::sql::{self, ClientExt, bigint, schema, values};
-use super::table::{QueryResult, protect};
+use crate::outbox::bisect::Bisect;
+use crate::outbox::connect::cause::is_vetoed;
+use crate::outbox::connect::failure::{failure, failure_needing, of_application};
+use crate::outbox::connect::session::SessionOpener;
+use crate::outbox::sql::{self, ClientExt, bigint, schema, values};
+use crate::outbox::table::{QueryResult, protect};
 
 const PURGING: &str = "purging event_inbox";
 

@@ -1,0 +1,54 @@
+//! Defines the handle through which everything else reaches one outbox table. The operator's methods are in
+//! `operate/api.rs`, and a relay's claims in `claimer.rs`.
+
+use std::sync::Arc;
+
+use super::operate::erase::Cues;
+use super::pool::{Pool, PooledSession, TakenSession};
+use super::table::QueryResult;
+use crate::config::{Settings, TableName};
+use crate::error::Result;
+
+/// A handle to one outbox table, with a pool of idle database sessions.
+///
+/// Under row security, the methods that find, count and change events leave out the hidden rows without an error.
+/// [`advice`](Self::advice) reports that.
+pub struct Outbox {
+    pub(crate) config: Arc<Settings>,
+    pub(crate) pool: Pool,
+}
+
+impl std::fmt::Debug for Outbox {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Outbox").field("database", &self.config.database).finish_non_exhaustive()
+    }
+}
+
+impl Outbox {
+    /// Makes an outbox with the settings of a relay, routes included. A session is opened when one is first needed.
+    pub fn with(settings: &Settings) -> Self {
+        let config = Arc::new(settings.clone());
+        Self { pool: Pool::new(Arc::clone(&config), Cues::new()), config }
+    }
+
+    /// Returns the table's name.
+    pub fn table(&self) -> &TableName {
+        &self.config.database.table
+    }
+
+    /// Runs `work` on a session as [`Pool::take_session`] does, and then returns the session to the pool.
+    pub(crate) fn with_session<T>(&mut self, work: impl Fn(&mut PooledSession) -> Result<T>) -> Result<T> {
+        let TakenSession { pooled, result } = self.pool.take_session(work)?;
+        self.pool.idle.push(pooled);
+        Ok(result)
+    }
+
+    /// Runs `work` in a transaction with the session's time limits. It must be safe to repeat.
+    pub(crate) fn in_transaction<T: Send + 'static>(
+        &mut self,
+        what: &str,
+        work: impl FnOnce(&mut postgres::Client) -> QueryResult<T> + Clone + Send + 'static,
+    ) -> Result<T> {
+        self.with_session(|pooled| pooled.session.within_limits(what, work.clone()))
+    }
+}
