@@ -41,8 +41,7 @@ fn is_file_or_hidden(file: &Path) -> bool {
 /// read may hold anything.
 fn may_hold_settings(file: &Path) -> bool {
     let is_comment = |line: &str| line.trim().is_empty() || line.trim_start().starts_with('#');
-    let has_only_comments = |text: String| text.trim_start_matches('\u{feff}').lines().all(is_comment);
-    !read_text(file, FILE_MAX).is_ok_and(has_only_comments)
+    !read_text(file, FILE_MAX).is_ok_and(|text| text.lines().all(is_comment))
 }
 
 fn problem(subject: &str, file: &Path) -> Problem {

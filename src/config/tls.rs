@@ -9,6 +9,7 @@ use native_tls::{Certificate, Identity, TlsConnectorBuilder};
 #[cfg(not(target_vendor = "apple"))]
 use openssl::{pkey::PKey, x509::X509};
 
+use crate::decode;
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result};
 
@@ -25,7 +26,7 @@ pub(crate) struct TlsFile<'a> {
 impl TlsFile<'_> {
     /// Makes the connector trust the CAs in this file instead of the system's CAs.
     pub(crate) fn trust(&self, builder: &mut TlsConnectorBuilder) -> Result<()> {
-        let roots = Certificate::stack_from_pem(&self.read()?).map_err(|error| self.unusable(error))?;
+        let roots = Certificate::stack_from_pem(&pem(&self.read()?)).map_err(|error| self.unusable(error))?;
         if roots.is_empty() {
             return Err(self.unusable("holds no certificate in PEM format"));
         }
@@ -40,15 +41,15 @@ impl TlsFile<'_> {
     /// PEM or DER.
     #[cfg(not(target_vendor = "apple"))]
     pub(crate) fn identity(&self, key_file: &TlsFile<'_>) -> Result<Identity> {
-        let chain = self.read()?;
+        let chain = pem(&self.read()?);
         let key = key_file.read()?;
         let public = X509::from_pem(&chain)
             .and_then(|certificate| certificate.public_key())
             .map_err(|_| self.unusable("holds no certificate in PEM format"))?;
 
         // Pass an empty passphrase; otherwise OpenSSL would prompt on the terminal for an encrypted key's passphrase.
-        let key =
-            PKey::private_key_from_pem_passphrase(&key, b"").or_else(|_| PKey::private_key_from_der(&key));
+        let key = PKey::private_key_from_pem_passphrase(&pem(&key), b"")
+            .or_else(|_| PKey::private_key_from_der(&key));
         let key = key.map_err(|_| {
             let convert = Remedy::step("convert it with:", key_file.conversion());
             key_file.unusable("holds no unencrypted private key").with_remedy(convert)
@@ -67,7 +68,7 @@ impl TlsFile<'_> {
     /// key, so it must be PKCS#8 in PEM.
     #[cfg(target_vendor = "apple")]
     pub(crate) fn identity(&self, key_file: &TlsFile<'_>) -> Result<Identity> {
-        Identity::from_pkcs8(&self.read()?, &key_file.read()?).map_err(|error| {
+        Identity::from_pkcs8(&pem(&self.read()?), &pem(&key_file.read()?)).map_err(|error| {
             let convert = Remedy::step("convert the key to PKCS#8 in PEM format:", key_file.conversion());
             key_file.unusable(format!("cannot be used with {}: {error}", self.path)).with_remedy(convert)
         })
@@ -92,4 +93,10 @@ impl TlsFile<'_> {
     fn unusable(&self, reason: impl Display) -> Error {
         Error::new(Kind::Configuration, format!("{} {}: {reason}", self.parameter, self.path))
     }
+}
+
+/// Returns a PEM file in UTF-8. The notes between its blocks may be in any encoding, and the TLS library rejects a
+/// block that is not Base64.
+fn pem(file: &[u8]) -> Vec<u8> {
+    decode::lossy(file).into_bytes()
 }

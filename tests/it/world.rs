@@ -374,3 +374,13 @@ impl World {
 pub fn folder_for_programs() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
+
+/// These functions save a text as Windows does: in UTF-8 with a byte order mark, and in the UTF-16 of PowerShell's `>`.
+pub const FROM_WINDOWS: [fn(&str) -> Vec<u8>; 2] = [
+    |text| with_mark_and_crlf(text).into_bytes(),
+    |text| with_mark_and_crlf(text).encode_utf16().flat_map(u16::to_le_bytes).collect(),
+];
+
+fn with_mark_and_crlf(text: &str) -> String {
+    format!("\u{feff}{}", text.replace('\n', "\r\n"))
+}

@@ -70,6 +70,7 @@ fn syntax_problem(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     // Check the character at the error's position first, because a valid string earlier in the line may hold another
     // unusual character.
     let at_error = text.get(span.start..).unwrap_or_default().chars().take(1);
+    // The parser skips the byte order mark that an application's text may still have, so the mark is not the fault.
     let in_line = text.lines().nth(line - 1).unwrap_or_default().trim_start_matches('\u{feff}');
     match at_error.chain(in_line.chars()).find_map(lookalike) {
         Some(stray) => Problem::new(subject, format!("{}; the line contains {stray}", error.message())),

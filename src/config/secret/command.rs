@@ -4,6 +4,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use crate::decode;
 use crate::error::{Error, Kind, Result, Server};
 
 use super::shell::{self, CommandEnd, CommandOutput, OUTPUT_MAX, SHELL};
@@ -89,10 +90,9 @@ impl PasswordCommand {
     /// Returns the password that the command printed, or an error that explains the failure. `previous` is the password
     /// from the run before, which the error must not reveal either.
     fn extract_password(&self, server: Server, output: &CommandOutput, previous: &str) -> Result<String> {
-        let stderr = || {
-            let secrets = format!("{} {previous}", String::from_utf8_lossy(&output.stdout));
-            redacted_stderr(&String::from_utf8_lossy(&output.stderr), &secrets)
-        };
+        // Only the first line has to be text, because a password manager may print notes below it.
+        let stdout = decode::lossy(&output.stdout);
+        let stderr = || redacted_stderr(&decode::lossy(&output.stderr), &format!("{stdout} {previous}"));
         let unusable = |why: &str| {
             self.error(Kind::Denied, server, why)
                 .with_remedy("make the command print only the password on its first line")
@@ -114,11 +114,9 @@ impl PasswordCommand {
             CommandEnd::Exited(status) if !status.success() => Err(failed(&format!("failed ({status})"))),
             // A pipeline such as `curl | jq` exits with 0 even if its server is down, so empty output counts as a
             // temporary failure.
-            CommandEnd::Exited(_) if output.stdout.trim_ascii().is_empty() => {
-                Err(failed("printed no password"))
-            }
+            CommandEnd::Exited(_) if stdout.trim_ascii().is_empty() => Err(failed("printed no password")),
             CommandEnd::Exited(_) => {
-                first_line(&output.stdout).map_err(|why| unusable(&format!("printed {why}{}", stderr())))
+                first_line(&stdout).map_err(|why| unusable(&format!("printed {why}{}", stderr())))
             }
         }
     }
@@ -144,12 +142,11 @@ pub(super) fn expiry(password: &str, issued: Instant, lifetime: Option<Duration>
 
 /// Returns the first line of the output as the password. Spaces are not trimmed, because they may belong to the
 /// password.
-fn first_line(output: &[u8]) -> std::result::Result<String, String> {
-    let line = output.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default();
-    let line = std::str::from_utf8(line).map_err(|_| "a line that is not UTF-8")?;
-    match line.trim_start_matches('\u{feff}') {
+fn first_line(output: &str) -> std::result::Result<String, String> {
+    match output.split(['\r', '\n']).next().unwrap_or_default() {
         "" => Err("an empty first line".into()),
         "{" | "[" => Err("JSON".into()),
+        line if line.contains(char::REPLACEMENT_CHARACTER) => Err("a line that is not UTF-8".into()),
         line if line.len() > PASSWORD_MAX => Err(format!("a line of more than {PASSWORD_MAX} bytes")),
         line if line.contains(['\0', '\u{1b}']) => Err("a line with control characters".into()),
         line => Ok(line.into()),
@@ -188,20 +185,43 @@ mod tests {
     use std::thread;
 
     use super::*;
+    use crate::decode::from_windows;
 
     #[test]
     fn the_password_is_the_untrimmed_first_line_of_the_output() {
-        for (output, password) in [
-            ("pw", "pw"),
-            ("pw\r\nuser: x\n", "pw"),
-            ("\u{feff}pw\n", "pw"),
-            (" p@:/%41 é \n", " p@:/%41 é "),
-        ] {
-            assert_eq!(first_line(output.as_bytes()).as_deref(), Ok(password));
+        for (output, password) in [("pw", "pw"), ("pw\r\nuser: x\n", "pw"), (" p@:/%41 é \n", " p@:/%41 é ")]
+        {
+            assert_eq!(first_line(output).as_deref(), Ok(password));
         }
-        for output in [&b""[..], b"\npw", b"{\n", b"p\0w", b"\x1b[1mpw", b"\xff", &[b'x'; PASSWORD_MAX + 1]] {
+        for output in ["", "\npw", "{\n", "p\0w", "\x1b[1mpw", &"x".repeat(PASSWORD_MAX + 1)] {
             assert!(first_line(output).is_err(), "{output:?}");
         }
+    }
+
+    /// Runs a command that prints `bytes`, and then runs `rest`.
+    fn printing(bytes: &[u8], rest: &str) -> std::result::Result<String, String> {
+        let octal: String = bytes.iter().map(|byte| format!("\\{byte:03o}")).collect();
+        let command = PasswordCommand::new(format!("printf '{octal}'; {rest}"), String::new());
+        let password = command.password(Server::Broker, None, Instant::now() + Duration::from_secs(60));
+        password.map(|password| password.text).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn output_in_the_encodings_of_windows_is_treated_like_plain_output() {
+        for bytes in from_windows("pässe\n") {
+            assert_eq!(printing(&bytes, "").as_deref(), Ok("pässe"));
+            let error = printing(&bytes, "echo pässe has expired >&2; exit 1").unwrap_err();
+            assert!(error.contains("(hidden) has expired"), "{error}");
+        }
+        for bytes in from_windows("\n") {
+            assert!(printing(&bytes, "").unwrap_err().contains("printed no password"));
+        }
+    }
+
+    #[test]
+    fn only_the_first_line_of_the_output_has_to_be_text() {
+        assert_eq!(printing(b"pw\nf\xfcr die Kasse\n", "").as_deref(), Ok("pw"));
+        assert!(printing(b"p\xe4sse\n", "").unwrap_err().contains("not UTF-8"));
     }
 
     #[test]

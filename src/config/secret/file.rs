@@ -10,6 +10,7 @@ use std::time::Instant;
 use crossbeam_channel::bounded;
 
 use super::lock_until;
+use crate::decode::TextReader;
 
 /// The maximum size of a secret's file in bytes. The limit also ends a read of an endless file such as `/dev/zero`.
 const SECRET_MAX: u64 = 64 * 1024;
@@ -77,18 +78,18 @@ pub(super) fn read_line(path: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-/// Reads a UTF-8 file, and fails if the file has more than `bytes_max` bytes.
+/// Reads a text file, and fails if the file has more than `bytes_max` bytes.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > bytes_max {
         return Err(io::Error::other(format!("more than {bytes_max} bytes")));
     }
-    // A file that begins with one of these byte order marks is UTF-16.
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-        return Err(io::Error::other(
-            "the file is UTF-16, which PowerShell and some editors produce; save it as UTF-8",
-        ));
+
+    let mut text = String::new();
+    if let Err(error) = TextReader::new(bytes.as_slice()).read_to_string(&mut text) {
+        let line = text.matches('\n').count() + 1;
+        return Err(io::Error::new(error.kind(), format!("line {line}: {error}")));
     }
-    io::read_to_string(bytes.as_slice())
+    Ok(text)
 }

@@ -45,7 +45,7 @@ impl Secret {
     /// was read is used. A pipe is read only once.
     ///
     /// # Errors
-    /// The file cannot be read, is not UTF-8, or has more than one line or 64 KiB.
+    /// The file cannot be read, is no text, or has more than one line or 64 KiB.
     pub(crate) fn from_file(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref();
         let secret = Self::new(file::read_line(path)?).named(&format!("the file {path:?}"));

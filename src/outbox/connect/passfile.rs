@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::config::url::{PATH_EXPECTED, is_file_content};
+use crate::decode::{self, NOT_TEXT};
 use crate::text::split_unescaped;
 
 /// At most this many bytes of the password file are read. A real password file is far smaller.
@@ -27,7 +28,8 @@ pub(crate) struct PasswordKey<'a> {
 /// Returns the password of the first matching line, or `None` if the file does not exist.
 ///
 /// # Errors
-/// No line matches, or the file is ignored. Like libpq, this function ignores a file that group or others can access.
+/// No line matches, the password is no text, or the file is ignored. Like libpq, this function ignores a file that
+/// group or others can access.
 pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<String>, String> {
     let ignored = |why: String| format!("the password file {} is ignored: {why}", path.display());
     // Check the file's type before opening it, because opening a named pipe would block until a writer appears.
@@ -53,7 +55,8 @@ pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<Stri
     file.take(FILE_MAX).read_to_end(&mut bytes).map_err(|error| ignored(error.to_string()))?;
 
     // Decode lossily, so that a comment in another encoding does not make the other lines unusable.
-    match find(&String::from_utf8_lossy(&bytes), key) {
+    match find(&decode::lossy(&bytes), key) {
+        Some(password) if password.contains(char::REPLACEMENT_CHARACTER) => Err(ignored(NOT_TEXT.into())),
         Some(password) => Ok(Some(password)),
         // With `user%3Apassword` in the URL, the user's name includes the password, and so may the database's name.
         None if key.user.contains(':') => {
@@ -120,6 +123,7 @@ fn field(text: &str) -> Field<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decode::from_windows;
 
     const FILE: &str = "# host:port:database:user:password\n\
         db1:5432:app:relay:one\n\
@@ -138,6 +142,25 @@ mod tests {
         let key = PasswordKey { host: "h", port: 1, database: "d", user: "u" };
         assert!(password(Path::new("/dev/zero"), &key).unwrap_err().contains("not a regular file"));
         assert_eq!(password(Path::new("/nowhere/at/all"), &key), Ok(None));
+    }
+
+    fn password_in(bytes: &[u8]) -> Result<Option<String>, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, bytes).unwrap();
+        password(file.path(), &PasswordKey { host: "h", port: 1, database: "d", user: "u" })
+    }
+
+    #[test]
+    fn a_password_file_from_windows_gives_the_same_password() {
+        for bytes in from_windows("h:1:d:u:pässe\n*:*:*:*:other\n") {
+            assert_eq!(password_in(&bytes), Ok(Some("pässe".into())));
+        }
+    }
+
+    #[test]
+    fn only_the_password_that_is_used_has_to_be_text() {
+        assert_eq!(password_in(b"# f\xfcr uns\nx:1:d:u:\xe4\nh:1:d:u:pw\n"), Ok(Some("pw".into())));
+        assert!(password_in(b"h:1:d:u:p\xe4sse\n").unwrap_err().contains(NOT_TEXT));
     }
 
     #[test]

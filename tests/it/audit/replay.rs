@@ -335,6 +335,7 @@ mod slow {
         let line = |input: &str| format!("printf -- '{input}' | {REPLAY} --ids -");
         for input in [
             r"\xef\xbb\xbfe2\r\ne3\r\n",
+            r"\xff\xfe2\x00\r\x00\n\x003\x00\r\x00\n\x00",
             r#"\xef\xbb\xbf{"events": [{"id": 2, "event_id": "e2"}, {"id": 3, "event_id": "e3"}]}"#,
             r#""e2"\n"e3"\n"#,
             r#"id,note,event_id\n1,"a, ""b""",e2\n4,,"e3"\n,,\n"#,
@@ -346,7 +347,7 @@ mod slow {
             assert_eq!(shop.arrivals(), named([2, 3]), "{input}");
         }
         for (code, input, words) in [
-            (64, r"\xff\xfe2\0\n\0", "UTF-16"),
+            (64, r"e2\n\xe93\n", "line 2: cannot read it: the text is neither UTF-8 nor UTF-16"),
             (64, r"2|e2\n", "under a header"),
             (64, r"Lost events\ne2\n", "\"Lost events\" is not an id"),
             (64, r"n,id\n1,2\n1,3,4\n", "line 3"),

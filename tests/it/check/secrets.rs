@@ -97,7 +97,7 @@ fn the_error_for_an_unusable_secret_file_names_the_file_but_not_its_content() {
     for (path, words) in [
         ("/nonexistent/secret", "\"/nonexistent/secret\": cannot read it: No such file"),
         (folder.path(), "cannot read it: Is a directory"),
-        (&latin, "cannot read it: stream did not contain valid UTF-8"),
+        (&latin, "cannot read it: line 1: the text is neither UTF-8 nor UTF-16"),
         (&large, "cannot read it: more than 65536 bytes"),
         ("/dev/zero", "cannot read it: more than 65536 bytes"),
         (&broken, "DATABASE_URL_FILE"),

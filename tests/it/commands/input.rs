@@ -5,7 +5,7 @@ use std::fs;
 use outboxd::relay::Relay;
 
 use crate::harness::{Output, Proc};
-use crate::world::{DEADLINE, OUTBOXD, World, outboxd_on, start_shell};
+use crate::world::{DEADLINE, FROM_WINDOWS, OUTBOXD, World, outboxd_on, start_shell};
 
 const URLS: [(&str, &str); 3] = [
     ("DATABASE_URL", "postgres://app:hunter2@127.0.0.1:1/app"),
@@ -47,10 +47,8 @@ fn the_error_for_a_malformed_secret_file_names_the_wrong_encoding_or_the_stray_c
     let world = World::new();
     let file = world.config_path();
     for (variable, url) in &URLS[..2] {
-        let utf16 = format!("\u{feff}{url}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         for (bytes, cause) in [
-            (utf16, "UTF-16"),
-            (format!("\u{feff}{url}\r\n").into_bytes(), "byte order mark"),
+            ([url.as_bytes(), b"\xe9"].concat(), "line 1: the text is neither UTF-8 nor UTF-16"),
             (format!("\"{url}\" \r\n").into_bytes(), "a quote"),
             (format!("{url}\n{url}\n").into_bytes(), "more than one line"),
         ] {
@@ -62,6 +60,33 @@ fn the_error_for_a_malformed_secret_file_names_the_wrong_encoding_or_the_stray_c
     let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL_FILE", file)];
     let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
     assert_eq!(output.code, Some(0), "{output:?}");
+}
+
+#[test]
+fn a_configuration_and_url_files_from_windows_work_like_plain_ones() {
+    let world = World::new();
+    let folder = tempfile::tempdir().unwrap();
+    let file = |name: &str, bytes: Vec<u8>| {
+        let path = folder.path().join(name);
+        fs::write(&path, bytes).unwrap();
+        path.display().to_string()
+    };
+    let route = "[[route]]\nevent_type = '*'\nexchange = ''\nrouting_key = 'größe'\n";
+    assert_eq!(world.outboxd(&["enqueue", "order.paid"]).code, Some(0));
+
+    for save in FROM_WINDOWS {
+        let config = file("config", save(&format!("min_age = '0s'\n{route}")));
+        let database = file("database", save(&format!("{}\n", world.database.url)));
+        let broker = file("broker", save(&format!("{}\n", world.amqp_url)));
+        let environment = [("DATABASE_URL_FILE", database.as_str()), ("AMQP_URL_FILE", &broker)];
+        let output = Proc::run(OUTBOXD, &["once", "--dry-run", "--config", &config], &environment, DEADLINE);
+        assert!(output.stdout.contains("routing key \"größe\""), "{output:?}");
+    }
+
+    let config = file("config", b"min_age = '0s'\n# Gr\xf6\xdfe\n".into());
+    let output = world.outboxd(&["once", "--config", &config]);
+    assert_eq!(output.code, Some(78), "{output:?}");
+    assert!(output.stderr.contains("line 2: the text is neither UTF-8 nor UTF-16"), "{output:?}");
 }
 
 #[test]

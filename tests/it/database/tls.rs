@@ -9,7 +9,7 @@ use super::amqp_url;
 use crate::harness::{
     Certificates, Identity, Output, Postgres, PostgresOptions, Proc, Servers, free_port, wait_until,
 };
-use crate::world::{DEADLINE, OUTBOXD, database_env, init, servers_env};
+use crate::world::{DEADLINE, FROM_WINDOWS, OUTBOXD, database_env, init, servers_env};
 
 /// A password that must not appear in any output.
 const PASSWORD: &str = "s3cr3t-marker";
@@ -200,6 +200,25 @@ fn every_authority_of_a_bundle_is_trusted() {
     for text in [format!("{ours}{other}"), format!("# old\n{other}\n# new\n{ours}").replace('\n', "\r\n")] {
         std::fs::write(&bundle, text).unwrap();
         right().enqueue("app", "localhost", &format!("sslmode=verify-full&{}", trusting(&bundle)), 0);
+    }
+}
+
+#[test]
+fn certificates_and_keys_from_windows_work_like_plain_ones() {
+    let certificates = Certificates::make();
+    let client = certificates.client();
+    let folder = tempfile::tempdir().unwrap();
+    let with_latin1_note = |text: &str| [b"# f\xfcr die Kasse\n", text.as_bytes()].concat();
+    for save in FROM_WINDOWS.into_iter().chain([with_latin1_note as _]) {
+        let mut parameters = "sslmode=verify-full".to_owned();
+        for (name, original) in
+            [("sslrootcert", certificates.ca()), ("sslcert", &client.certificate), ("sslkey", &client.key)]
+        {
+            let copy = folder.path().join(name);
+            std::fs::write(&copy, save(&std::fs::read_to_string(original).unwrap())).unwrap();
+            parameters += &format!("&{name}={}", copy.display());
+        }
+        right().enqueue("card", "localhost", &parameters, 0);
     }
 }
 

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::lines::{Header, is_frame};
 use crate::cli::secrets::why;
+use crate::decode::TextReader;
 use crate::error::{Error, Kind};
 
 /// The JSON input may have at most this many bytes in a row without an event, which limits the memory used. The limit
@@ -42,13 +43,8 @@ type Each<'a> = &'a mut dyn FnMut(InputEvent) -> Result<(), Error>;
 
 /// Calls `each` for every event of the input. Fails if the input is only a part of a list.
 pub(super) fn read(input: impl Read, each: Each<'_>) -> Result<AuditFacts, Error> {
-    let mut input = BufReader::new(input);
+    let mut input = BufReader::new(TextReader::new(input));
     let unread = |error| refusal(why(&error));
-    match input.fill_buf().map_err(unread)? {
-        [0xEF, 0xBB, 0xBF, ..] => input.consume(3),
-        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => return Err(refusal("the input is UTF-16: save it as UTF-8")),
-        _ => {}
-    }
     match input.fill_buf().map_err(unread)?.trim_ascii_start().first() {
         Some(b'{' | b'[') => read_document(input, each),
         _ => read_lines(input, each).map(|()| AuditFacts::default()),
@@ -208,6 +204,7 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::decode::{NOT_TEXT, from_windows};
 
     fn entries(input: impl Read) -> Result<(Vec<InputEvent>, Option<String>), String> {
         let mut all = Vec::new();
@@ -228,6 +225,33 @@ mod tests {
         for end in 1..text.len() {
             assert!(entries(&text.as_bytes()[..end]).unwrap_err().contains("cut off"), "{end}");
         }
+    }
+
+    #[test]
+    fn input_from_windows_names_the_same_events() {
+        for (text, name, row) in [
+            ("größe-7\n", "größe-7", None),
+            ("event_id;note\ngröße-7;🙂\n", "event:größe-7", None),
+            ("{\"events\": [\n{\"id\": 7, \"event_id\": \"größe-7\"}]}\n", "größe-7", Some(7)),
+        ] {
+            for bytes in from_windows(text) {
+                assert_eq!(entries(&bytes[..]), Ok((vec![InputEvent { name: name.into(), row }], None)));
+            }
+        }
+    }
+
+    #[test]
+    fn an_id_that_is_no_text_is_rejected_with_its_line() {
+        let error = entries(&b"e1\ngr\xf6\xdfe-7\n"[..]).unwrap_err();
+        assert!(error.contains("line 2") && error.contains(NOT_TEXT), "{error}");
+        let error =
+            entries(&b"{\"events\": [\n{\"id\": 7, \"event_id\": \"gr\xf6\xdfe-7\"}]}"[..]).unwrap_err();
+        assert!(error.contains(NOT_TEXT), "{error}");
+    }
+
+    #[test]
+    fn endless_utf16_input_is_rejected_at_the_limit_of_a_line() {
+        assert!(entries(b"\xff\xfe".chain(io::repeat(b'a'))).unwrap_err().contains("line 1"));
     }
 
     #[test]
