@@ -69,6 +69,10 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
                 "expected an id, but the line is too long (the limit is 16 KiB) or contains a NUL byte",
             ));
         }
+        // A file with the line ends of classic Mac OS is a single line, which would pass for a header without rows.
+        if header.is_none() && line.trim().contains('\r') {
+            return Err(wrong("the lines end with a carriage return alone: save the input with line feeds"));
+        }
         // A line without a line end may be truncated, and a truncated row id would name a different row.
         if !line.ends_with('\n') {
             return Err(wrong(
@@ -260,6 +264,8 @@ mod tests {
             ("", "is empty"),
             ("\n\r\n", "is empty"),
             ("1\n2", "line 2: the line does not end with a newline"),
+            ("id,note\r1,a\r2,b\n", "line 1: the lines end with a carriage return alone"),
+            ("1\r2\r", "line 1: the lines end with a carriage return alone"),
             ("a\0\n", "line 1: expected an id"),
             ("{}", "missing field `events`"),
             (r#"{"error":"no inbox"}"#, "a command that failed: no inbox"),
