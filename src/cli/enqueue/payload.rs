@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::NewEvent;
+use crate::config::settings::stray_chars::lookalike;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, is_json};
 use crate::route::Route;
 
@@ -78,9 +79,11 @@ impl PayloadInput {
         } else {
             "correct the payload"
         };
+        let stray = text.chars().next().and_then(lookalike);
+        let stray = stray.map(|name| format!("; it begins with {name}")).unwrap_or_default();
         let but = content_type.map(|name| format!(", but its content type is {name}")).unwrap_or_default();
         let reason = format!(
-            "the payload is not JSON ({error}){but}: {fix}, or set the correct content type with \
+            "the payload is not JSON ({error}{stray}){but}: {fix}, or set the correct content type with \
              --content-type, or skip this check with --raw"
         );
         if header(CONTENT_TYPE).is_some() || (is_argument && is_typed_at_a_prompt()) {

@@ -90,6 +90,16 @@ fn a_configuration_and_url_files_from_windows_work_like_plain_ones() {
 }
 
 #[test]
+fn a_payload_keeps_its_byte_order_mark_and_the_warning_names_it() {
+    let world = World::new();
+    let output = world.outboxd(&["enqueue", "order.paid", "\u{feff}{}\r\n"]);
+    assert!(output.stderr.contains("it begins with a byte order mark"), "{output:?}");
+    let stored: String =
+        world.database.connect().query_one("select payload from event_outbox", &[]).unwrap().get(0);
+    assert_eq!(stored, "\u{feff}{}\r\n");
+}
+
+#[test]
 fn the_error_for_a_global_setting_below_a_route_says_to_move_it_up() {
     let world = World::new();
     for line in ["table = 'other'", "database_url = 'postgres://app:hunter2@127.0.0.1:1'", "exchange = 'y'"] {
