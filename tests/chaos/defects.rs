@@ -33,10 +33,12 @@ const PATCHES: &[(&str, &str, &str)] = &[
     ),
     (
         "policy/mod.rs",
-        "match attempt.outcome {",
-        r#"let attempt = match attempt.outcome {
-            Outcome::Unknown(reason) if crate::defect("outage-counted") => Attempt::new(Outcome::Refused(reason), None),
-            _ => attempt,
+        "match outcome {",
+        r#"let outcome = match outcome {
+            Outcome::Unknown { why, .. } if crate::defect("outage-counted") => {
+                Outcome::Refused(why.reason(), why.text())
+            }
+            _ => outcome,
         };"#,
     ),
     (
