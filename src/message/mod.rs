@@ -19,10 +19,8 @@ use crate::event::{Event, Payload};
 use crate::route;
 use crate::route::{Declare, Route, RouteTable};
 
-pub(crate) use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
-pub(crate) use headers::{check_frame, headers_size};
-pub(crate) use limits::expiration_ms;
-pub(crate) use limits::{EXCHANGE_MAX, SHORT_STRING_MAX};
+pub(crate) use headers::{FRAME_MAX, HEADERS_TEXT_MAX, check_frame, headers_size};
+pub(crate) use limits::{EXCHANGE_MAX, SHORT_STRING_MAX, expiration_ms};
 pub(crate) use numbers::parse_exactly;
 pub(crate) use secret::{ERASED, SECRET};
 

@@ -261,7 +261,7 @@ fn the_reason_and_the_cause_of_a_refusal_can_be_read_back_from_its_text() {
     let large_frame = headers::check_frame(&Message::probe(), 9).unwrap_err();
     assert_eq!(last_error::cause(&large_body.clone().into_text()), "payload_max is 2");
     assert_eq!(last_error::cause(&large_frame.clone().into_text()), "frame_max is 9");
-    for attempt in [
+    for outcome in [
         large_body,
         large_frame,
         envelope::body("[{payload}]", &row, b"no JSON", 99).unwrap_err(),
@@ -269,7 +269,7 @@ fn the_reason_and_the_cause_of_a_refusal_can_be_read_back_from_its_text() {
         envelope::add_headers(&mut serde_json::Map::new(), &bad_header, &row).unwrap_err(),
         Outcome::Invalid(headers::check(&too_many).unwrap_err()),
     ] {
-        let (reason, text) = (attempt.reason(), attempt.into_text());
+        let (reason, text) = (outcome.reason(), outcome.into_text());
         assert_eq!(Some(last_error::reason(&text)), reason, "{text}");
     }
 }

@@ -43,8 +43,7 @@ mod token_expiry;
 mod window;
 mod worker;
 
-pub(crate) use self::amiquip::client::ANSWER_LIMIT;
-pub(crate) use self::amiquip::client::BrokerInfo;
+pub(crate) use self::amiquip::client::{ANSWER_LIMIT, BrokerInfo};
 pub(crate) use self::amiquip::queue_counts::QueueCounts;
 pub(crate) use nodes::NodeOrder;
 pub(crate) use open::{ConnectedNode, NodeSurvey};

@@ -53,7 +53,7 @@ const EXIT_LIMIT: Duration = Duration::from_secs(2);
 
 impl Session {
     /// Returns whether a late confirm may still arrive. That is a confirm for a job whose outcome was already reported
-    /// as unknown, because the caller stopped waiting with [`Session::forsake`].
+    /// as unknown, because the caller stopped waiting with [`Session::abandon`].
     pub(crate) fn awaits_late(&self) -> bool {
         self.dispatcher.awaits_late()
     }

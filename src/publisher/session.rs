@@ -159,11 +159,11 @@ impl Session {
                 let room = CONFIRM_TIMES_MAX.saturating_sub(self.confirm_times.len());
                 self.confirm_times.extend(times.into_iter().take(room));
 
-                let outcome = |(job, verdict): (Job, _)| {
+                let unless_held = |(job, verdict): (Job, _)| {
                     self.exchanges.remember_permitted(&job.message);
                     self.unless_held(worker, job, &verdict).map(|job| (job.id, outcome(&job, verdict)))
                 };
-                let outcomes = verdicts.into_iter().filter_map(outcome).collect();
+                let outcomes = verdicts.into_iter().filter_map(unless_held).collect();
                 self.dispatcher.record_answers(outcomes);
             }
             WorkerUpdate::Skipped(id, outcome) => self.dispatcher.record_skipped(id, outcome),

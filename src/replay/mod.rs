@@ -41,11 +41,9 @@ mod window;
 
 use std::time::Duration;
 
-use crate::config::Settings;
-use crate::config::TableName;
+use crate::config::{Settings, TableName};
 use crate::error::Result;
-use crate::outbox::operate::report_hidden_rows;
-use crate::outbox::operate::{checkpoint, published};
+use crate::outbox::operate::{checkpoint, published, report_hidden_rows};
 use crate::outbox::{Filter, Outbox};
 
 pub use rows::Rows;

@@ -24,7 +24,7 @@ pub struct Job {
     /// The size of the body.
     pub body_bytes: usize,
     /// If true, the message is published only while no other message is unconfirmed on its channel.
-    pub alone: bool,
+    pub isolated: bool,
 }
 
 /// The outcome of a job, without its reason.
@@ -65,8 +65,10 @@ impl Publisher {
             let outcome = match outcome {
                 event::Outcome::Confirmed(_) => Outcome::Confirmed,
                 event::Outcome::Unknown { .. } => Outcome::Unknown,
-                event::Outcome::Unsent => Outcome::Unsent,
-                _ => Outcome::Refused,
+                event::Outcome::Unsent | event::Outcome::Expired => Outcome::Unsent,
+                event::Outcome::Refused(..) | event::Outcome::Nacked { .. } | event::Outcome::Invalid(_) => {
+                    Outcome::Refused
+                }
             };
             return Some((id.claim, outcome));
         }
@@ -107,6 +109,6 @@ fn internal_job(job: Job) -> publisher::Job {
     };
     let mut internal =
         publisher::Job::new(JobId { claim: job.number.into(), row: job.number.into() }, message);
-    internal.isolated = job.alone;
+    internal.isolated = job.isolated;
     internal
 }

@@ -167,7 +167,7 @@ impl Settle<'_> {
 
         let kept = self.ids(sql::settle::KEPT, values![ids, fail_counts, reasons])?;
         let unchanged = settlements.iter().filter(|(row, _)| kept.contains(row));
-        Ok(unsettled(unchanged, &self.silent_rejection(), true))
+        Ok(rejected_rows(unchanged, &self.silent_rejection(), true))
     }
 
     /// Returns the error to report for a row whose update was silently undone.
@@ -216,7 +216,7 @@ impl Settle<'_> {
             // half.
             for part in std::mem::take(&mut parts).into_iter().filter(|part| !part.is_empty()) {
                 if let Some(error) = last_error.as_ref().filter(|_| !self.has_time()) {
-                    refused.extend(unsettled(part, error, false));
+                    refused.extend(rejected_rows(part, error, false));
                     continue;
                 }
                 let began = Instant::now();
@@ -236,7 +236,7 @@ impl Settle<'_> {
                     }
                     parts = halves(part);
                 }
-                Some((part, error)) => refused.extend(unsettled(part, &error, part.len() == 1)),
+                Some((part, error)) => refused.extend(rejected_rows(part, &error, part.len() == 1)),
                 None => break,
             }
         }
@@ -389,7 +389,7 @@ fn limit(rows: usize, has_timed_out: bool) -> Duration {
     }
 }
 
-fn unsettled<'a>(
+fn rejected_rows<'a>(
     rows: impl IntoIterator<Item = &'a (i64, Settlement)>,
     error: &Error,
     alone: bool,

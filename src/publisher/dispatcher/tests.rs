@@ -189,7 +189,7 @@ fn with_jobs(jobs: Vec<Job>) -> Dispatcher {
     dispatcher
 }
 
-fn risky(row: i64) -> Job {
+fn exclusive(row: i64) -> Job {
     Job { is_suspect: true, exclusive: true, ..job(row) }
 }
 
@@ -227,7 +227,7 @@ fn each_kind_of_job_goes_to_its_own_channel_and_only_while_the_connection_is_ope
 fn a_job_that_may_end_the_connection_is_never_in_flight_with_an_ordinary_job() {
     let mut dispatcher = with_jobs(vec![job(1)]);
     take_ordinary(&mut dispatcher);
-    dispatcher.accept(vec![risky(2), job(3)]);
+    dispatcher.accept(vec![exclusive(2), job(3)]);
     assert!(take_ordinary(&mut dispatcher).is_empty() && dispatcher.begin_isolated_resend().is_none());
 
     dispatcher.record_outcome(job(1).id, Outcome::Nacked { is_slow: false });
@@ -244,9 +244,9 @@ fn a_job_that_may_end_the_connection_is_never_in_flight_with_an_ordinary_job() {
 
 #[test]
 fn the_next_resend_goes_on_with_the_unsent_suspects_and_the_window_of_the_last() {
-    let mut dispatcher = with_jobs(vec![risky(1), risky(2)]);
+    let mut dispatcher = with_jobs(vec![exclusive(1), exclusive(2)]);
     let unsent = dispatcher.begin_isolated_resend().unwrap().suspects;
-    dispatcher.accept(vec![risky(3)]);
+    dispatcher.accept(vec![exclusive(3)]);
     let window = SuspectWindow::Halving { candidates: 2, size: 8 };
     dispatcher.end_isolated_resend(unsent, window);
     let next = dispatcher.begin_isolated_resend().unwrap();

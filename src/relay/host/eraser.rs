@@ -13,9 +13,7 @@ use log::Level;
 use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::operate::erase;
-use crate::outbox::operate::erase::secret_index;
-use crate::outbox::operate::erase::{Cue, Cues};
+use crate::outbox::operate::erase::{Cue, Cues, erase, secret_index};
 use crate::outbox::sql::SecretIndex;
 use crate::relay::report::line::LogLine;
 
@@ -103,5 +101,5 @@ fn pass(outbox: &mut Outbox, cue: Cue, is_cancelled: impl Fn() -> bool) -> Resul
     if cue == Cue::NoSession && secret_index(outbox) != Ok(SecretIndex::Used) {
         return Ok(None);
     }
-    erase::erase(outbox, is_cancelled).map(Some)
+    erase(outbox, is_cancelled).map(Some)
 }

@@ -225,7 +225,7 @@ fn plan(event: &mut Row, config: &Settings) -> PlanAndMessage {
     let payload = event.take_payload();
     let unsent = match (end_unsent(event, config), Message::of(event, payload, &config.routing)) {
         (Some(ended), _) => ended,
-        (None, Err(attempt)) => decide(event, attempt, config),
+        (None, Err(outcome)) => decide(event, outcome, config),
         (None, Ok(message)) => {
             let exchange = message.exchange.clone();
             let routing_key = message.routing_key.clone();

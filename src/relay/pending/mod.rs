@@ -142,7 +142,7 @@ impl PendingWrites {
     /// Fails if too many writes are pending to take another claim.
     pub(super) fn keep_unwritten(&mut self, rows: &ClaimedRows, settled: SettleResult) -> Result<()> {
         self.has_published |= settled.tally.published > 0;
-        let refused: HashSet<i64> = settled.refused.iter().map(|unsettled| unsettled.row).collect();
+        let refused: HashSet<i64> = settled.refused.iter().map(|rejected| rejected.row).collect();
         self.deferred.retain(|row, _| refused.contains(row) || !rows.versions.contains_key(row));
 
         for (row, receipt) in settled.confirmed {

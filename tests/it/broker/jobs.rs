@@ -54,10 +54,10 @@ fn stalled(world: &mut World, queue: &str) -> (Publisher, Proxy) {
 fn the_jobs_that_wait_for_a_channel_are_sent_after_the_broker_closes_that_channel() {
     let world = World::new();
     let queue = world.queue();
-    for alone in [false, true] {
+    for isolated in [false, true] {
         let mut publisher = open(&world);
         let mut jobs = Vec::from_iter((1..=4).map(|number| job(&queue, number)));
-        jobs.iter_mut().for_each(|job| job.alone = alone);
+        jobs.iter_mut().for_each(|job| job.isolated = isolated);
         // RabbitMQ closes the channel if this header is not a list.
         jobs[1].headers.insert("CC".into(), "text".into());
         publisher.send(jobs);
@@ -85,11 +85,8 @@ fn a_job_is_unknown_if_the_connection_ends_while_its_exchange_is_looked_up() {
     let mut world = World::new();
     let proxy = world.proxy_broker();
     let mut publisher = open(&world);
-    let mut alone = job("any", 1);
-    alone.alone = true;
-    alone.exchange = "amq.topic".into();
     proxy.cut_after(Direction::ToServer, 0);
-    publisher.send([alone]);
+    publisher.send([Job { isolated: true, exchange: "amq.topic".into(), ..job("any", 1) }]);
     let all = outcomes(&mut publisher, 1);
     assert!(matches!(all[..], [Unknown]), "{all:?}");
     assert!(publisher.lost().is_some());
