@@ -5,8 +5,7 @@ use super::print;
 use crate::config::{Database, Settings};
 use crate::inbox;
 use crate::outbox::inspect::Inspector;
-use crate::outbox::table::advice::Depth;
-use crate::outbox::table::advice::reread_findings;
+use crate::outbox::table::advice::{Depth, reread_findings};
 use crate::outbox::table::schema::{self, Caller};
 use crate::outbox::{self, Initialised, Outbox};
 

@@ -333,8 +333,8 @@ mod tests {
 
     use super::*;
     use crate::cli::args;
-    use crate::config::Database;
-    use crate::config::Settings;
+    use crate::config::settings::part;
+    use crate::config::{Database, Settings};
 
     /// This replaces [`super::read`], which would read the settings of a package on this machine, and change the
     /// commands that other tests of this process suggest.
@@ -350,9 +350,7 @@ mod tests {
         matches: &(String, ArgMatches),
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Database, Problems> {
-        read(matches, &Vec::from_iter(variables), |input| {
-            input.for_database(crate::config::settings::part::DATABASE)
-        })
+        read(matches, &Vec::from_iter(variables), |input| input.for_database(part::DATABASE))
     }
 
     fn config(
@@ -557,8 +555,7 @@ mod tests {
             let environment = Vec::from_iter(variables.map(|(name, value)| (name.into(), value.into())));
             let (command, matches) = matches(&Vec::from_iter(arguments.lines()));
             let gathered = collect(self.0.path(), &command, &matches, &environment);
-            let database =
-                gathered.read(|input| input.for_database(crate::config::settings::part::DATABASE)).ok()?;
+            let database = gathered.read(|input| input.for_database(part::DATABASE)).ok()?;
             Some(database.url.expose().into())
         }
     }

@@ -9,9 +9,7 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::outbox::Outbox;
-use crate::outbox::copies::SuspectCopy;
-use crate::outbox::copies::have_late_events;
-use crate::outbox::copies::suspect_copies;
+use crate::outbox::copies::{SuspectCopy, have_late_events, suspect_copies};
 use crate::{shell, source, text};
 
 const ITEM: &str = "other_outbox";

@@ -4,12 +4,10 @@
 use crate::config::Settings;
 use crate::error::Kind;
 use crate::error::remedy::Remedy;
-use crate::event::Outcome;
-use crate::event::{Event, Payload};
+use crate::event::{Event, Outcome, Payload};
 use crate::message::Message;
 use crate::outbox::inspect::EventKind;
-use crate::route::Unroutable;
-use crate::route::{Route, RouteTable};
+use crate::route::{Route, RouteTable, Unroutable};
 
 use super::{Finding, State};
 

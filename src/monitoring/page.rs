@@ -185,7 +185,7 @@ impl Page<'_> {
         let counts = figures.unfinished;
         let backlog = figures.backlog.as_ref();
         let blocked = figures.blocked.as_ref();
-        let more = figures.backlog.as_ref().is_some_and(|backlog| backlog.more);
+        let more = backlog.is_some_and(|backlog| backlog.more);
         let keys = blocked.map_or("not known".into(), |keys| bounded(keys.count, keys.more));
         let has_blocked_keys = blocked.is_some_and(|keys| keys.count > 0);
         let events = |field: fn(&Backlog) -> u64| match backlog {

@@ -12,8 +12,7 @@ use super::histogram::Histogram;
 use super::numbers::{ByReason, Numbers};
 use crate::diagnosis::{ServerState, split};
 use crate::error::finding::Finding;
-use crate::event::Reason;
-use crate::event::Tally;
+use crate::event::{Reason, Tally};
 use crate::outbox::{Audited, Unfinished};
 use crate::relay::subject;
 use crate::source::Survey;
@@ -265,9 +264,8 @@ impl Text {
 
         let blocked = figures.and_then(|figures| figures.blocked.as_ref());
         self.optional("outboxd_blocked_keys", blocked.map(|keys| keys.count as f64));
-        let sample = figures.and_then(|figures| figures.backlog.as_ref());
         let bounds = [
-            sample.map(|sample| ("backlog", sample.more.into())),
+            backlog.map(|backlog| ("backlog", backlog.more.into())),
             blocked.map(|keys| ("blocked_keys", keys.more.into())),
         ];
         self.labelled("outboxd_lower_bound", "of", bounds.into_iter().flatten());

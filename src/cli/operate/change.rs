@@ -18,10 +18,7 @@ use crate::cli::progress::{self, Progress, WorkTotal};
 use crate::config::TableName;
 use crate::error::Result;
 use crate::error::remedy::Remedy;
-use crate::outbox::operate::PURGE_GRANT;
-use crate::outbox::operate::erased_among;
-use crate::outbox::operate::report_hidden_rows;
-use crate::outbox::operate::{ChangeScope, ShouldContinue};
+use crate::outbox::operate::{ChangeScope, PURGE_GRANT, ShouldContinue, erased_among, report_hidden_rows};
 use crate::outbox::{Changes, Filter, Listed, Outbox, Reference, Retry, Skip, Status};
 use crate::shell;
 
@@ -260,12 +257,12 @@ impl Performed<'_> {
             "matched": changes.matched,
             "changed": changes.changed,
             "past_deadline": changes.overdue,
-            "kept": self.changes.kept_by_table(),
+            "kept": changes.kept_by_table(),
             "being_sent": (!dry_run).then(|| changes.being_sent()),
             "stopped_at": changes.stopped_at,
             "examples": changes.examples.iter().map(report::event).collect::<Value>(),
             "left": left.collect::<Value>(),
-            "unchanged": self.changes.unchanged_rows,
+            "unchanged": changes.unchanged_rows,
         })
     }
 
@@ -283,9 +280,9 @@ impl Performed<'_> {
         let kept = "the table rejected or ignored the change; look for a foreign key, a trigger, a rule, a \
             damaged value, or a duplicate id";
         let blocking = "a later event of the same key could not be skipped, and must not arrive alone";
-        let being_sent = changes.being_sent().saturating_sub(self.changes.blocking);
-        let kept_by_table = self.changes.kept_by_table();
-        for (count, why) in [(being_sent, locked), (kept_by_table, kept), (self.changes.blocking, blocking)] {
+        let being_sent = changes.being_sent().saturating_sub(changes.blocking);
+        let kept_by_table = changes.kept_by_table();
+        for (count, why) in [(being_sent, locked), (kept_by_table, kept), (changes.blocking, blocking)] {
             if count > 0 && !dry_run {
                 lines.push(report::left(events(count)).text(why));
             }
@@ -300,12 +297,12 @@ impl Performed<'_> {
             let is_waiting = Status::parse(&event.status) == Some(Status::Waiting);
             lines.push(if is_waiting { line.advice(&self.see(event)) } else { line });
         }
-        if self.changes.is_cut_short {
+        if changes.is_cut_short {
             lines.push(report::left("further events").text("--limit was reached"));
         }
 
         lines.extend(sentences);
-        let unchanged = &self.changes.unchanged_rows;
+        let unchanged = &changes.unchanged_rows;
         if self.left.is_empty() && !unchanged.is_empty() && !matches!(self.verb, Verb::Purge) {
             let rows = Vec::from_iter(unchanged.iter().map(|row| format!("row:{row}")));
             lines.push(Line::new(format_args!("the events that were left include {}", rows.join(" "))));

@@ -12,8 +12,7 @@ use crate::cli::flags::{duration_in, settings, switch, valued};
 use crate::cli::print;
 use crate::error::{Error, Kind};
 use crate::event::{Reason, last_error};
-use crate::outbox::operate::listed;
-use crate::outbox::operate::named;
+use crate::outbox::operate::{listed, named};
 use crate::outbox::{Filter, List, Outbox, Reference, Status, When};
 use crate::route::Pattern;
 

@@ -13,8 +13,7 @@ use crate::cli::flags::examples;
 use crate::cli::layout::Line;
 use crate::config::settings::form::ambiguous_age;
 use crate::error::{Error, Kind};
-use crate::outbox::operate::PURGEABLE;
-use crate::outbox::operate::purge_by_retention;
+use crate::outbox::operate::{PURGEABLE, purge_by_retention};
 use crate::outbox::{self, Outbox, Status};
 use crate::text;
 

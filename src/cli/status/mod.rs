@@ -15,11 +15,12 @@ use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::error::{Error, Result};
 use crate::outbox::operate::alert_facts::AlertFacts;
-use crate::outbox::operate::refusals::Refusals;
-use crate::outbox::operate::snapshot_holders;
+use crate::outbox::operate::backlog::sample_backlog;
+use crate::outbox::operate::refusals::{Refusals, refusals};
+use crate::outbox::operate::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, snapshot_holders};
 use crate::outbox::table::advice;
 use crate::outbox::{
-    self, Backlog, BlockedKey, BlockedKeys, OldSnapshot, Outbox, ServerInfo, Status, StatusCount, Unfinished,
+    Backlog, BlockedKey, BlockedKeys, OldSnapshot, Outbox, ServerInfo, Status, StatusCount, Unfinished,
 };
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, ConnectedNode, Session};
 use crate::source::{Counting, Survey};
@@ -123,8 +124,8 @@ fn read_database(config: &Settings, broker: Option<&BrokerView>, history: Histor
     // No figure depends on the routes, so they matter only if they show that the relay's configuration is missing.
     let other_routes = events::compare_with_relays(&mut outbox)?.filter(|other| other.are_unknown);
     let counts = count(&mut outbox, history);
-    let backlog = outbox::operate::backlog::sample_backlog(&mut outbox)?;
-    let refusals = outbox::operate::refusals::refusals(&mut outbox);
+    let backlog = sample_backlog(&mut outbox)?;
+    let refusals = refusals(&mut outbox);
     let full_queue =
         refusals.as_ref().ok().and_then(|refusals| events::full_queue(refusals, &config.amqp_url));
     let blocked = outbox.blocked_keys();
@@ -138,8 +139,7 @@ fn read_database(config: &Settings, broker: Option<&BrokerView>, history: Histor
 
     let could_send = broker.is_some_and(|broker| broker.alarms.is_ok()) && !server.read_only;
     let unattended = if could_send { events::unattended(&backlog, config) } else { None };
-    let snapshots =
-        snapshot_holders(&mut outbox, outbox::operate::SNAPSHOT_AGE, outbox::operate::SNAPSHOT_TRANSACTIONS);
+    let snapshots = snapshot_holders(&mut outbox, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS);
 
     let late_after = alerts::usually_late_after(config);
     let sources = diagnosis::sources::survey(&mut outbox, Counting::PendingAndLate(late_after));

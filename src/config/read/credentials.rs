@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use crate::config::Secret;
-use crate::config::Settings;
 use crate::config::settings::given::{Given, effective};
+use crate::config::{Secret, Settings};
 
 /// Moves the password commands into the URLs that they belong to, and gives each URL its name, file and password
 /// lifetime.

@@ -14,10 +14,9 @@ pub use given::{Problem, Problems};
 pub use new_route::NewRoute;
 pub use setting::{Group, Setting};
 pub use source::Source;
-pub use table::{SETTINGS, Settings};
+pub use table::{ROUTE_KEYS, SETTINGS, Settings};
 
 pub(crate) use form::parse_duration;
 pub(crate) use given::{Given, Origin, exposed_flags, origins};
 pub(crate) use setting::{Lookup, RouteKey};
-pub use table::ROUTE_KEYS;
 pub(crate) use table::{part, read_rows};

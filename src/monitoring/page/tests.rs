@@ -2,8 +2,7 @@
 
 use super::super::figures::Figures;
 use super::*;
-use crate::config::Settings;
-use crate::config::TableName;
+use crate::config::{Settings, TableName};
 use crate::diagnosis::alerts;
 use crate::error::remedy::Remedy;
 use crate::event::Event;

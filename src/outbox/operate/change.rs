@@ -112,6 +112,8 @@ pub struct Changes {
     /// The id of the last row that was examined, if the command stopped early: it reached its limit, or the caller's
     /// callback returned false. This is `None` if the command ran to its end.
     pub stopped_at: Option<i64>,
+
+    // The remaining fields say why events were left. The commands and `Kind::Unchanged` report them.
     /// The number of kept rows on which the change failed with an error.
     pub(crate) rejected: u64,
     /// The error for the first of those rows.
@@ -164,7 +166,8 @@ pub(crate) struct ChangeScope {
     pub(crate) began: f64,
     /// The command takes no row with a higher id than this.
     pub(crate) last: i64,
-    /// If this is true, a command that reaches its limit searches on for one more match.
+    /// If this is true, a command that reaches its limit searches on for one more match, to set
+    /// [`Changes::is_cut_short`].
     pub(crate) looks_past_limit: bool,
 }
 

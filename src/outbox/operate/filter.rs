@@ -186,8 +186,8 @@ impl Filter {
         (!self.statuses.is_empty()).then(|| self.statuses.iter().map(|status| status.name()).collect())
     }
 
-    /// Returns the filter as parameters of `sql::operate::PAGE`. `rows` are the row ids that `self.events`
-    /// refers to, and `now` is the database's time in seconds since 1970.
+    /// Returns the filter as parameters of `sql::operate::PAGE`. `rows` are the row ids that `self.events` refers to,
+    /// and `now` is the database's time in seconds since 1970.
     pub(super) fn parameters(&self, rows: Vec<i64>, now: f64) -> Values<'static> {
         let patterns: Vec<String> = self.event_types.iter().map(like).collect();
         values![

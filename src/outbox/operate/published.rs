@@ -9,10 +9,8 @@ use super::query::{BadValue, Fields, Query, read_rows};
 use super::walk::{FilterCursor, Selection};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
-use crate::event::Event;
-use crate::event::Reason;
-use crate::event::Row;
 use crate::event::last_error::UNREADABLE;
+use crate::event::{Event, Reason, Row};
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::reader;
 use crate::outbox::connect::failure::failure;
@@ -121,9 +119,7 @@ impl Filter {
 
         // The hash is FNV-1a, because the standard library's hash may change between Rust versions.
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-        format!(
-            "{:016x}",
-            format!("{conditions}{cause}").bytes().chain(extra).fold(0xcbf2_9ce4_8422_2325, step)
-        )
+        let hash = format!("{conditions}{cause}").bytes().chain(extra).fold(0xcbf2_9ce4_8422_2325, step);
+        format!("{hash:016x}")
     }
 }

@@ -29,14 +29,14 @@ pub struct OldSnapshot {
     pub transactions: u64,
     /// The session's state, such as `idle in transaction`, or `None` if the server does not show it to this role.
     pub state: Option<String>,
-    /// This is false for a session whose start time is hidden from the role and that has no old transaction id. Such a
-    /// session may have only just begun.
+    /// This is true if the snapshot is known to be old. It is false for a session whose start time is hidden from the
+    /// role and that has no old transaction id, because such a session may have only just begun.
     pub is_certain: bool,
     /// This is false if the snapshot may be old only because another transaction is still open.
     pub(crate) is_own: bool,
 }
 
-/// Works like [`Outbox::old_snapshots`], but also returns the sessions that are only a possible cause.
+/// Works like [`Outbox::old_snapshots`], but also returns the snapshots for which `is_own` is false.
 pub(crate) fn snapshot_holders(
     outbox: &mut Outbox,
     age: Duration,
@@ -146,7 +146,8 @@ impl fmt::Display for OldSnapshot {
 fn holder(row: &Row) -> std::result::Result<OldSnapshot, postgres::Error> {
     let age = age(row.try_get("seconds")?);
     let transactions = u64::try_from(row.try_get::<_, i64>("transactions")?).unwrap_or(0);
-    Ok(
-        from_row!(row => OldSnapshot { kind, name, application, state, is_certain, is_own; age, transactions }),
-    )
+    let snapshot = from_row!(row => OldSnapshot {
+        kind, name, application, state, is_certain, is_own; age, transactions
+    });
+    Ok(snapshot)
 }

@@ -11,8 +11,7 @@ use crate::cli::print;
 use crate::cli::secrets::why;
 use crate::config::settings::given::holds_password;
 use crate::error::Error;
-use crate::outbox::operate::listed;
-use crate::outbox::operate::named;
+use crate::outbox::operate::{listed, named};
 use crate::outbox::{Outbox, Reference, Status};
 use crate::replay::Rows;
 
