@@ -23,6 +23,10 @@ set local time zone {time_zone}
 -- end the session before our own timeouts apply. Only 0 stops a timer that is already running.
 set local transaction_timeout = 0
 
+-- name: read_only
+-- Makes sure that the questions which share a transaction change nothing, because nobody waits for its COMMIT.
+set transaction read only
+
 -- name: read_write
 -- Lets a dry run lock rows and try its statement in a session that is read-only by default. The transaction must be rolled
 -- back. This statement must run before the transaction's first query.

@@ -54,7 +54,8 @@ select
     -{age waits.until} as due_in,
     -- may_lock says whether the statement `row_lock` can run. That statement tests whether a row is locked by trying to
     -- lock it, which needs the UPDATE privilege and fails in a read-only transaction, as on a standby.
-    not current_setting('transaction_read_only')::boolean and has_any_column_privilege($table, 'UPDATE') as may_lock
+    not (pg_is_in_recovery() or current_setting('default_transaction_read_only')::boolean)
+        and has_any_column_privilege($table, 'UPDATE') as may_lock
 from {table} as outbox
 cross join lateral (select {state} as state) as judged
 cross join lateral (

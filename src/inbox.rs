@@ -39,7 +39,7 @@ use crate::message::SHORT_STRING_MAX;
 use crate::outbox::bisect::Bisect;
 use crate::outbox::connect::cause::is_vetoed;
 use crate::outbox::connect::failure::{failure, failure_needing, of_application};
-use crate::outbox::connect::session::SessionOpener;
+use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::sql::{self, ClientExt, bigint, schema, values};
 use crate::outbox::table::{QueryResult, protect};
 
@@ -79,7 +79,7 @@ pub fn init_with(settings: &Settings) -> Result<()> {
 
 pub(crate) fn init(database: &Database) -> Result<()> {
     let mut session = SessionOpener::default().open(database)?;
-    session.within_limits("creating the inbox", |client| {
+    session.change("creating the inbox", |client| {
         client.rows(sql::inbox::LOCK, values![])?;
         client.batch_execute(schema_sql())
     })

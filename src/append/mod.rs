@@ -15,7 +15,7 @@ use crate::error::{Error, Kind, Result};
 use crate::shell::DEFAULT_TABLE;
 
 use crate::outbox::connect::failure::{failure, of_application};
-use crate::outbox::connect::session::SessionOpener;
+use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
 use crate::outbox::table::function::Function;

@@ -250,7 +250,7 @@ fn run(
     published::require_history(&outbox.config)?;
     let range = id_range(outbox)?;
     let table = outbox.table().clone();
-    let hidden = outbox.in_transaction(WHAT, move |client| row_security::hidden(client, &table))?;
+    let hidden = outbox.ask(WHAT, move |client| row_security::hidden(client, &table))?;
     report_hidden(hidden, "the audit may overlook missing events")?;
 
     let mut inbox = InboxReader::open(audit, outbox)?;

@@ -3,8 +3,6 @@
 
 use std::collections::{HashMap, HashSet};
 
-use postgres::Client;
-
 use super::Audit;
 use crate::config::TableName;
 use crate::error::finding::Finding;
@@ -12,8 +10,10 @@ use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result};
 use crate::inbox::{check_name, with_inbox_remedy};
 use crate::outbox::Outbox;
+use crate::outbox::connect::connection::Question;
 use crate::outbox::connect::failure::failure_needing;
-use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
+use crate::outbox::connect::opener::SessionOpener;
+use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::operate::query::Fields;
 use crate::outbox::sql::{self, ClientExt, values};
 use crate::outbox::table::row_security;
@@ -108,14 +108,10 @@ impl<'a> InboxReader<'a> {
         Ok(purged.map(|time| time + self.skew))
     }
 
-    fn in_transaction<T: Send + 'static>(
-        &mut self,
-        query: impl FnOnce(&mut Client) -> std::result::Result<T, postgres::Error> + Send + 'static,
-    ) -> Result<T> {
-        let answer = self.session.within_limits(WHAT, move |client| {
-            client.batch_execute(sql::session::BY_INDEX)?;
-            Ok(query(client))
-        })?;
+    fn in_transaction<T: Send + 'static>(&mut self, query: impl Question<T> + Send + 'static) -> Result<T> {
+        let answer = self
+            .session
+            .on_connection(WHAT, move |connection| Ok(connection.ask(sql::session::BY_INDEX, query)))?;
 
         let (other, init) = match self.audit.inbox {
             Some(_) => {

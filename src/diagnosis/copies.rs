@@ -68,8 +68,7 @@ fn schemas_of_sources(outbox: &mut Outbox, settings: &Settings) -> Result<BTreeS
     let mut schemas = BTreeSet::new();
     let names = settings.sources.iter().filter_map(Source::table_name);
     for name in names.filter(|name| name.name == settings.database.table.name) {
-        let tables =
-            outbox.in_transaction("looking for a source", move |client| source::tables(client, &name))?;
+        let tables = outbox.ask("looking for a source", move |client| source::tables(client, &name))?;
         schemas.extend(tables.into_iter().map(|found| found.name.schema));
     }
     Ok(schemas)

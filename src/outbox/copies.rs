@@ -45,7 +45,7 @@ pub(crate) fn surroundings(outbox: &mut Outbox) -> Result<Surroundings> {
 
 pub(crate) fn suspect_copies(outbox: &mut Outbox) -> Result<Vec<SuspectCopy>> {
     let name = outbox.table().name.clone();
-    outbox.in_transaction(WHAT, move |client| {
+    outbox.ask(WHAT, move |client| {
         let mut copies = Vec::new();
         for row in client.rows(&sql::with_parts(sql::copies::SUSPECTS), values![name = &name])? {
             let table = TableName { schema: row.try_get("schema")?, name: name.clone() };
@@ -69,7 +69,7 @@ pub(crate) fn have_late_events(
         statements.push(render(sql::source::RELEASING_LOCKS, &[("statement", &question)]));
     }
 
-    let messages = outbox.in_transaction(WHAT, move |client| client.simple_query(&statements.join(";\n")))?;
+    let messages = outbox.ask(WHAT, move |client| client.simple_query(&statements.join(";\n")))?;
     let answer = |message: &SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => Some(matches!(row.try_get(0), Ok(Some("t")))),
         _ => None,

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use super::connect::connection::Question;
 use super::operate::erase::Cues;
 use super::pool::{Pool, PooledSession, TakenSession};
-use super::table::QueryResult;
 use crate::config::{Settings, TableName};
 use crate::error::Result;
 
@@ -43,12 +43,25 @@ impl Outbox {
         Ok(result)
     }
 
-    /// Runs `work` in a transaction with the session's time limits. It must be safe to repeat.
-    pub(crate) fn in_transaction<T: Send + 'static>(
+    /// Runs a question, which only reads, within the session's time limits.
+    pub(crate) fn ask<T: Send + 'static>(
         &mut self,
         what: &str,
-        work: impl FnOnce(&mut postgres::Client) -> QueryResult<T> + Clone + Send + 'static,
+        work: impl Question<T> + Send + 'static,
     ) -> Result<T> {
-        self.with_session(|pooled| pooled.session.within_limits(what, work.clone()))
+        self.with_session(|pooled| pooled.session.ask(what, work.clone()))
+    }
+
+    /// Runs `work`, and lets its questions share transactions, so that most take one round trip in place of three.
+    ///
+    /// A shared transaction has one `now()`. So `work` must not expect a question to find an event due that was
+    /// appended a moment after an earlier question.
+    pub(crate) fn together<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let was_sharing = std::mem::replace(&mut self.pool.is_sharing, true);
+        let done = work(self);
+        if !was_sharing {
+            self.pool.stop_sharing();
+        }
+        done
     }
 }

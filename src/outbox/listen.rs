@@ -10,7 +10,8 @@ use crate::config::{Database, Secret, TableName};
 use crate::error::{Error, Kind, Result, Server};
 
 use super::connect::failure::failure;
-use super::connect::session::{DatabaseSession, SessionOpener};
+use super::connect::opener::SessionOpener;
+use super::connect::session::DatabaseSession;
 use super::sql::{self, ClientExt, quote_identifier, quoted_table, render, values};
 use super::table::function::Function;
 use super::table::{QueryResult, missing};
@@ -77,8 +78,8 @@ impl Listener {
         self.session = None;
         let mut session = self.opening.open(&self.database)?;
         let table = self.database.table.clone();
-        let Listening { channel, has_trigger } = session
-            .within_limits("starting to listen for notifications", move |client| begin(client, &table))?;
+        let Listening { channel, has_trigger } =
+            session.change("starting to listen for notifications", move |client| begin(client, &table))?;
         self.channel = channel.ok_or_else(|| missing(&self.database.table))?;
         self.session = Some(session);
         Ok(has_trigger)
@@ -112,7 +113,7 @@ impl Listener {
         let mut session = self.testing.open(&self.writers)?;
         let table = quoted_table(&self.writers.table);
         let message = message.to_owned();
-        session.within_limits("sending a test notification", move |client| {
+        session.change("sending a test notification", move |client| {
             client.rows(sql::listen::NOTIFY, values![table, message]).map(drop)
         })
     }

@@ -14,7 +14,8 @@ use crate::error::{Error, Result};
 use super::claim::idle::IdlePolls;
 use super::claim::queries::Begun;
 use super::connect::failure::{failure, met_moved_row};
-use super::connect::session::{DatabaseSession, SessionOpener};
+use super::connect::opener::SessionOpener;
+use super::connect::session::DatabaseSession;
 use super::inspect::{Announcement, Peers};
 use super::operate::erase::{Cue, Cues};
 use super::sql::{SecretIndex, Statements};
@@ -47,6 +48,8 @@ pub(crate) struct Pool {
     /// would find the table unattended.
     expired: Option<PooledSession>,
     opening: SessionOpener,
+    /// This is true within [`Outbox::together`](super::Outbox::together).
+    pub(super) is_sharing: bool,
     /// Receives the sessions that background threads are pre-opening.
     preopening: Option<Receiver<Result<PooledSession>>>,
     /// The last time at which pre-opening a session failed. The pool does not try again for [`SESSION_LIFE`].
@@ -97,6 +100,7 @@ impl Pool {
             idle: Vec::new(),
             expired: None,
             opening: SessionOpener::default(),
+            is_sharing: false,
             preopening: None,
             preopen_failed: None,
             members: Arc::default(),
@@ -151,13 +155,14 @@ impl Pool {
         let opened = self.opening.open(&self.config.database);
         let mut expired = self.expired.take();
         let is_full = opened.as_ref().is_err_and(Error::lacks_free_connection);
-        let session = match expired.take_if(|_| is_full) {
+        let mut session = match expired.take_if(|_| is_full) {
             Some(expired) => {
                 // A session that cannot be renewed is closed, which may free a connection.
                 expired.session.renew().or_else(|_| self.opening.open(&self.config.database))?
             }
             None => opened?,
         };
+        session.is_sharing = self.is_sharing;
         let mut pooled = PooledSession::new(session, &self.config.database, Some(&self.config))?;
         pooled.announce(&self.config.database, self.announcement.as_ref())?;
         drop(expired);
@@ -172,6 +177,7 @@ impl Pool {
         // The session may have opened a transaction in advance for a claim that did not come. Dropping this receiver
         // makes the session roll that transaction back before `work` runs.
         pooled.ahead = None;
+        pooled.session.is_sharing = self.is_sharing;
         pooled.announce(&self.config.database, self.announcement.as_ref())?;
         self.peers = pooled.peers.take().or(self.peers.take());
         if pooled.statements.capabilities.secret_index == SecretIndex::Used {
@@ -235,6 +241,12 @@ impl Pool {
         self.members = members;
         self.announcement = announcement;
         self.peers = self.peers.take().or(peers);
+    }
+
+    /// Ends the transactions that questions have left open. A session on which that fails is closed.
+    pub(super) fn stop_sharing(&mut self) {
+        self.is_sharing = false;
+        self.idle.retain_mut(|pooled| pooled.session.stop_sharing().is_ok());
     }
 
     /// Ends the announcement, by closing the sessions that have made it.
@@ -326,10 +338,9 @@ impl PooledSession {
     fn new(mut session: DatabaseSession, database: &Database, claim: Option<&Settings>) -> Result<Self> {
         let configured = database.clone();
         let age = table::zones::Age::of(claim.and_then(|settings| settings.max_age));
-        let begin = session.begin_sql();
-        let definition = session.call("looking at the table", move |client| {
-            let definition = table::check::complete(client, &begin, &configured.table)?;
-            table::zones::require_known(client, &begin, &definition, &configured, age)?;
+        let definition = session.on_connection("looking at the table", move |connection| {
+            let definition = table::check::complete(connection, &configured.table)?;
+            table::zones::require_known(connection, &definition, &configured, age)?;
             Ok(definition)
         })?;
 

@@ -54,5 +54,5 @@ pub(super) fn remedy(client: &mut Client) -> QueryResult<Option<Remedy>> {
 
 /// Returns `database` or `server` if that is read-only by default for every role.
 pub(crate) fn read_only_scope(outbox: &mut Outbox) -> Result<Option<String>> {
-    outbox.in_transaction(WHAT, scope)
+    outbox.ask(WHAT, scope)
 }

@@ -9,7 +9,7 @@ use crate::config::{Settings, Source, TableName};
 use crate::error::finding::Finding;
 use crate::error::remedy::{Command, Remedy};
 use crate::error::{Error, Kind, Result, Server};
-use crate::outbox::connect::session::SessionOpener;
+use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::sql::{ClientExt, quoted_table, survey, values, with_parts};
 use crate::outbox::table::QueryResult;
 
@@ -43,11 +43,11 @@ pub(crate) fn missing_grants(settings: &Settings, outbox: &TableName) -> Result<
     for source in &settings.sources {
         let Some(name) = source.table_name() else { continue };
         let mut session = SessionOpener::default().open(&settings.database)?;
-        let found = session.within_limits(WHAT, move |client| tables(client, &name))?;
+        let found = session.change(WHAT, move |client| tables(client, &name))?;
         for table in found.into_iter().filter(|table| table.exists) {
             let source = source.clone();
             let outbox = outbox.clone();
-            let finding = session.within_limits(WHAT, move |client| {
+            let finding = session.change(WHAT, move |client| {
                 let error = missing(client, &source, &table.name, &outbox)?;
                 Ok(error.map(|error| outage_of(&table.name, error)))
             })?;

@@ -51,14 +51,13 @@ pub(super) fn perform(name: &str, matches: &ArgMatches, environment: &Environmen
     if let Err(error) = doubt::refuse(name, matches) {
         return Ok(ended(Err(error)));
     }
-    let outbox = &mut Outbox::with(&config);
-    let result = match name {
+    let result = Outbox::with(&config).together(|outbox| match name {
         "show" => show::show(outbox, &config.routing, matches),
         "retry" => retry::retry(outbox, matches),
         "skip" => skip::skip(outbox, matches),
         "purge" => purge::purge(outbox, config.retention, matches),
         _ => list::list(outbox, matches),
-    };
+    });
     Ok(ended(result))
 }
 

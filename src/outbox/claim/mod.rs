@@ -169,7 +169,7 @@ fn identities(outbox: &mut Outbox, rows: Vec<i64>) -> Result<HashMap<i64, Identi
     outbox.with_session(|pooled| {
         let rows = rows.clone();
         let sql = pooled.statements.of(sql::settle::LATE_IDENTITIES);
-        pooled.session.within_limits("reading the events whose outcome is not written yet", move |client| {
+        pooled.session.change("reading the events whose outcome is not written yet", move |client| {
             client.batch_execute(sql::session::BY_INDEX)?;
             let rows = client.rows(&sql, values![ids = rows])?;
             rows.iter().map(|row| Ok((row.try_get("id")?, row.try_get("identity")?))).collect()

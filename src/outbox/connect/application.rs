@@ -9,7 +9,7 @@ use crate::config::Settings;
 use crate::config::url::database::{DatabaseAddress, socket};
 use crate::error::{Error, Kind, Result};
 
-use super::session::SessionOpener;
+use super::opener::SessionOpener;
 
 impl Settings {
     /// Opens a connection to the database, for your own transactions. It logs in as the relay does, with the same TLS,

@@ -36,7 +36,7 @@ impl Inspector {
 
 pub(crate) fn durability(outbox: &mut Outbox) -> Result<Durability> {
     let settings = outbox.config.clone();
-    outbox.in_transaction(WHAT, move |client| read(client, &settings))
+    outbox.ask(WHAT, move |client| read(client, &settings))
 }
 
 fn read(client: &mut Client, settings: &Settings) -> QueryResult<Durability> {

@@ -16,7 +16,10 @@ use crate::config::Settings;
 use crate::config::url::database::tls::Protection;
 use crate::error::Result;
 
-use super::connect::session::{DatabaseSession, SessionOpener, within_limits};
+use super::connect::connection::Connection;
+use super::connect::failure::failure;
+use super::connect::opener::SessionOpener;
+use super::connect::session::DatabaseSession;
 use super::sql::Capabilities;
 use super::table::QueryResult;
 
@@ -75,17 +78,17 @@ impl Inspector {
         what: &'static str,
         work: impl FnOnce(&mut Client) -> QueryResult<T> + Send + 'static,
     ) -> Result<T> {
-        self.on_session(what, move |client, begin| within_limits(client, begin, what, work))
+        self.on_session(what, move |connection| {
+            connection.change("", work).map_err(|error| failure(what, &error))
+        })
     }
 
     fn on_session<T: Send + 'static>(
         &mut self,
         what: &'static str,
-        work: impl FnOnce(&mut Client, &str) -> Result<T> + Send + 'static,
+        work: impl FnOnce(&mut Connection<'_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let session = self.session()?;
-        let begin = session.begin_sql();
-        let result = session.call(what, move |client| work(client, &begin));
+        let result = self.session()?.on_connection(what, work);
         if result.is_err() {
             // The session may be in the middle of a transaction, so it is not used again.
             self.session = None;

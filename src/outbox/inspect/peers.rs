@@ -170,7 +170,7 @@ pub(crate) fn peers(outbox: &mut Outbox, facts: Vec<String>) -> Result<Peers> {
 /// Makes sure that this relay has a session, because only a session makes it visible to other relays.
 pub(crate) fn stay_visible(outbox: &mut Outbox) -> Result<()> {
     // Only a query shows whether the server has closed an idle session.
-    outbox.in_transaction("checking the database session", |_| Ok(()))
+    outbox.ask("checking the database session", |_| Ok(()))
 }
 
 /// Begins a claim and rolls it back, without locking a row. This fails if the relay could not claim events.

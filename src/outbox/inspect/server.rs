@@ -7,12 +7,13 @@ use postgres::Client;
 
 use crate::config::Database;
 use crate::error::{Kind, Result};
+use crate::outbox::connect::failure::failure;
 use crate::outbox::table::QueryResult;
 
 use super::Inspector;
 use super::peers::{self, Peers};
 use crate::outbox::connect::failure::standby_missing;
-use crate::outbox::connect::session::SessionOpener;
+use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::target::Commits;
 use crate::outbox::operate::{OldSnapshot, read_holders};
 use crate::outbox::read_only;
@@ -95,11 +96,12 @@ impl Inspector {
         let what = "setting the time zone";
         // Our errors omit the values that the server quotes, so the zone is made part of the operation's name.
         let named = self.database.time_zone.as_ref().map_or(what.into(), |zone| format!("{what} {zone}"));
-        self.on_session(what, move |client, _| {
-            super::within_limits(client, &begin, &named, |client| {
+        self.on_session(what, move |connection| {
+            let read = |client: &mut postgres::Client| {
                 let row = client.row(sql::session::ZONE, values![])?;
                 Ok((row.try_get("name")?, row.try_get("utc_offset")?))
-            })
+            };
+            connection.change_after(&begin, read).map_err(|error| failure(&named, &error))
         })
     }
 
@@ -117,9 +119,8 @@ impl Inspector {
             Err(error) if error.kind() == Kind::Configuration => return Ok(false),
             Err(error) => return Err(error),
         };
-        session.within_limits("checking for a connection pooler", |client| {
-            client.value(sql::session::DIRECT, values![])
-        })
+        session
+            .ask("checking for a connection pooler", |client| client.value(sql::session::DIRECT, values![]))
     }
 
     /// Returns the sessions of the relays on this table, compared with `facts`.

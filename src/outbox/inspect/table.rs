@@ -139,9 +139,8 @@ impl Inspector {
     /// Fails if the table is missing or unusable. The error says what the table lacks and how to fix that.
     pub(crate) fn payload_type(&mut self) -> Result<&'static str> {
         let table = self.database.table.clone();
-        let definition = self.on_session("looking at the table", move |client, begin| {
-            check::complete(client, begin, &table)
-        })?;
+        let definition =
+            self.on_session("looking at the table", move |connection| check::complete(connection, &table))?;
         self.capabilities = definition.capabilities();
         Ok(definition.payload().name)
     }
@@ -149,8 +148,8 @@ impl Inspector {
     /// Runs all checks of the table, and not only the quick ones of a relay.
     pub(crate) fn full_table_findings(&mut self) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
-        self.on_session("looking at the table", move |client, begin| {
-            advice::findings(client, begin, &settings, Depth::Full)
+        self.on_session("looking at the table", move |connection| {
+            advice::findings(connection, &settings, Depth::Full)
         })
     }
 
@@ -201,8 +200,9 @@ impl Inspector {
     /// Runs the write probe, as a relay does before its first send: it tries to finish an event, and rolls back.
     pub(crate) fn probe(&mut self) -> Result<()> {
         let statements = self.statements();
-        self.on_session(PROBING, move |client, _| {
+        self.on_session(PROBING, move |connection| {
             let failed = |error| failure(PROBING, &error);
+            let client = connection.client().map_err(failed)?;
             client.batch_execute(&statements.of(sql::claim::BEGIN)).map_err(failed)?;
             probe(client, &statements, &[], WriteProbe::Probe)?;
             client.batch_execute("rollback").map_err(failed)
@@ -220,10 +220,10 @@ impl Inspector {
         let index = suffixed(&self.database.table, "unfinished");
         let values = values![table = quoted_table(&self.database.table), index = index.clone()];
         let what = "explaining the claim query";
-        self.on_session(what, move |client, _| {
+        self.on_session(what, move |connection| {
             // The transaction begins as a real claim does, because a claim's planner settings affect the plan.
             let begin = statements.of(sql::claim::BEGIN);
-            super::within_limits(client, &begin, what, move |client| {
+            let explain = move |client: &mut postgres::Client| {
                 let partition_indexes: Vec<String> =
                     client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
                 let values = values![
@@ -242,7 +242,8 @@ impl Inspector {
                 let uses_index =
                     partition_indexes.iter().chain([&index]).any(|name| goes_along(&lines, name));
                 Ok(Plan { uses_index, index })
-            })
+            };
+            connection.change_after(&begin, explain).map_err(|error| failure(what, &error))
         })
     }
 

@@ -175,5 +175,5 @@ pub(super) fn hidden(outbox: &mut Outbox) -> Result<Option<Finding>> {
         return Ok(None);
     }
     let config = outbox.config.clone();
-    outbox.in_transaction(what, move |client| row_security::hidden_from_relay(client, &config))
+    outbox.ask(what, move |client| row_security::hidden_from_relay(client, &config))
 }

@@ -13,7 +13,8 @@ use crate::error::remedy::Remedy;
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
+use crate::outbox::connect::opener::SessionOpener;
+use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::sql::{
     self, ClientExt, Values, bigint, quoted_replays, quoted_table, render, schema, values,
 };
@@ -135,6 +136,7 @@ impl CheckpointStore {
             Remedy::step("have the outbox's owner run, in the outbox's database, the SQL from:", print);
         if self.lock.is_some() {
             Query::new(what, schema!("0011_replays"), values![])
+                .changing()
                 .after(sql::replay::TABLE_LOCK)
                 .rows(&mut self.outbox)
                 .map_err(|error| if_denied(error, Some(remedy)))?;
@@ -166,7 +168,7 @@ impl CheckpointStore {
         if self.lock.is_some() && self.has_table {
             // The lock is checked before every write. If it was lost, the checkpoint may now belong to another replay.
             self.keep_lock(Duration::ZERO)?;
-            Query::new(WHAT, statement, parameters.or(&self.key)).rows(&mut self.outbox)?;
+            Query::new(WHAT, statement, parameters.or(&self.key)).changing().rows(&mut self.outbox)?;
         }
         Ok(())
     }

@@ -268,7 +268,7 @@ impl Edit<'_> {
         };
         let has_history = filter.statuses.contains(&Status::Published);
         let statement = if has_history { sql::on_history(statement) } else { statement.into() };
-        let query = Query::new(what, statement, parameters);
+        let query = Query::new(what, statement, parameters).changing();
         if self.action == Action::Purge { query.deleting() } else { query }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) fn may_hide_rows(outbox: &mut Outbox, commands: &'static [&'static st
         return Ok(false);
     }
 
-    let (denial, sees_all) = outbox.in_transaction(WHAT, move |client| {
+    let (denial, sees_all) = outbox.ask(WHAT, move |client| {
         if lacks_policy(client, &table, commands)? {
             return Ok((hidden_from(client, &table, commands)?, false));
         }

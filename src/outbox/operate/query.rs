@@ -1,5 +1,5 @@
-//! Runs a statement of an operator's command in a transaction of its own. A failure that is caused by one row is
-//! reported separately from other failures, so that the caller can find that row and continue with the others.
+//! Runs a statement of an operator's command. A failure that is caused by one row is reported separately from other
+//! failures, so that the caller can find that row and continue with the others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,7 @@ pub(crate) struct Query {
     /// The statements that run before `text`, in the same transaction.
     setup: Vec<&'static str>,
     keeps_to_index: bool,
+    changes: bool,
     deletes: bool,
     undone_if: Option<Arc<ResultTest>>,
 }
@@ -41,8 +42,8 @@ pub(crate) struct BadValue {
 }
 
 impl Query {
-    /// Creates a query that keeps to its index, as `sql/indexes.sql` describes. `what` names the operation in error
-    /// messages.
+    /// Creates a query that only reads, and keeps to its index, as `sql/indexes.sql` describes. `what` names the
+    /// operation in error messages.
     pub(crate) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
         Self {
             what,
@@ -50,6 +51,7 @@ impl Query {
             parameters,
             setup: Vec::new(),
             keeps_to_index: true,
+            changes: false,
             deletes: false,
             undone_if: None,
         }
@@ -66,10 +68,15 @@ impl Query {
         Self { keeps_to_index: false, ..self }
     }
 
+    /// Gives the query a transaction of its own, in which it may write or lock rows.
+    pub(super) fn changing(self) -> Self {
+        Self { changes: true, ..self }
+    }
+
     /// Marks the query as a delete, so that a row which a constraint or a trigger protects is reported as a
     /// [`BadValue`].
     pub(super) fn deleting(self) -> Self {
-        Self { deletes: true, ..self.after(sql::operate::CHECK_AT_ONCE) }
+        Self { deletes: true, ..self.changing().after(sql::operate::CHECK_AT_ONCE) }
     }
 
     /// Makes the query roll its changes back if `test` is true of its result. The result is returned all the same.
@@ -97,28 +104,26 @@ impl Query {
         }
         setup.extend(self.setup);
 
-        let Self { what, deletes, .. } = self;
+        let Self { what, changes, deletes, .. } = self;
         outbox.with_session(|pooled| {
             // Only a replay fetches events through this function, and `max_age` does not apply to a replay.
             let text = pooled.statements.with(&self.text, &[("over_max_age", "false")]);
             let setup = setup.join(";\n");
             let parameters = parameters.clone();
             let undone_if = self.undone_if.clone();
-            pooled.session.within_limits(what, move |client| {
-                client.batch_execute(&setup)?;
-                match client.rows(&text, parameters) {
-                    Ok(rows) => {
-                        let rows: Vec<_> = rows.into_iter().map(Fields).collect();
-                        if undone_if.is_some_and(|test| test(&rows)) {
-                            client.batch_execute(sql::operate::UNDO)?;
-                        }
-                        Ok(Ok(rows))
+            let run = move |client: &mut postgres::Client| {
+                let rows: Vec<_> = client.rows(&text, parameters)?.into_iter().map(Fields).collect();
+                if undone_if.is_some_and(|test| test(&rows)) {
+                    client.batch_execute(sql::operate::UNDO)?;
+                }
+                Ok(rows)
+            };
+            pooled.session.on_connection(what, move |connection| {
+                match if changes { connection.change(&setup, run) } else { connection.ask(&setup, run) } {
+                    Ok(rows) => Ok(Ok(rows)),
+                    Err(error) => {
+                        BadValue::of(what, &error, deletes).map(Err).ok_or_else(|| failure(what, &error))
                     }
-                    // The COMMIT that follows rolls the failed transaction back.
-                    Err(error) => match BadValue::of(what, &error, deletes) {
-                        Some(bad) => Ok(Err(bad)),
-                        None => Err(error),
-                    },
                 }
             })
         })
@@ -135,8 +140,9 @@ pub(super) fn read_fact(
 ) -> Result<Fields> {
     outbox.with_session(|pooled| {
         let parameters = parameters.clone();
-        pooled.session.call(what, move |client| {
-            client.row(text, parameters).map(Fields).map_err(|error| failure(what, &error))
+        pooled.session.on_connection(what, move |connection| {
+            let row = connection.ask_fact(|client| client.row(text, parameters));
+            row.map(Fields).map_err(|error| failure(what, &error))
         })
     })
 }

@@ -167,7 +167,7 @@ fn alone(outbox: &mut Outbox, id: i64, payload: bool) -> Result<Option<Shown>> {
     let mut shown = read(row, &unreadable, outbox.config.on_dead)?;
     if shown.standing.awaits_claim() && row.get("may_lock")? {
         let lock = Query::new("checking whether an event's row is locked", sql::show::ROW_LOCK, values![id]);
-        let is_locked_elsewhere = lock.rows(outbox)?.is_empty();
+        let is_locked_elsewhere = lock.changing().rows(outbox)?.is_empty();
         if is_locked_elsewhere {
             shown.standing = Standing::Sending;
         }

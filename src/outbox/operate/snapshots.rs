@@ -42,7 +42,7 @@ pub(crate) fn snapshot_holders(
     age: Duration,
     transactions: u64,
 ) -> Result<Vec<OldSnapshot>> {
-    outbox.in_transaction("looking for old snapshots", move |client| read_holders(client, age, transactions))
+    outbox.ask("looking for old snapshots", move |client| read_holders(client, age, transactions))
 }
 
 pub(in crate::outbox) fn read_holders(

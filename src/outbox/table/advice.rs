@@ -10,7 +10,8 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
 use crate::outbox::Outbox;
-use crate::outbox::connect::session::within_limits;
+use crate::outbox::connect::connection::Connection;
+use crate::outbox::connect::failure::failure;
 
 const WHAT: &str = "looking at the table";
 
@@ -19,12 +20,11 @@ const WHAT: &str = "looking at the table";
 pub(crate) fn quick_findings(outbox: &mut Outbox) -> Result<Vec<Finding>> {
     let settings = outbox.config.clone();
     outbox.with_session(|pooled| {
-        let begin = pooled.session.begin_sql();
         let definition = pooled.definition.clone();
         let settings = settings.clone();
-        pooled
-            .session
-            .call(WHAT, move |client| findings_of(client, &begin, &definition, &settings, Depth::Quick))
+        pooled.session.on_connection(WHAT, move |connection| {
+            findings_of(connection, &definition, &settings, Depth::Quick)
+        })
     })
 }
 
@@ -32,9 +32,8 @@ pub(crate) fn quick_findings(outbox: &mut Outbox) -> Result<Vec<Finding>> {
 pub(crate) fn reread_findings(outbox: &mut Outbox, depth: Depth) -> Result<Vec<Finding>> {
     let settings = outbox.config.clone();
     outbox.with_session(|pooled| {
-        let begin = pooled.session.begin_sql();
         let settings = settings.clone();
-        pooled.session.call(WHAT, move |client| findings(client, &begin, &settings, depth))
+        pooled.session.on_connection(WHAT, move |connection| findings(connection, &settings, depth))
     })
 }
 
@@ -48,30 +47,29 @@ pub(crate) enum Depth {
 }
 
 pub(crate) fn findings(
-    client: &mut Client,
-    begin: &str,
+    connection: &mut Connection<'_>,
     config: &Settings,
     depth: Depth,
 ) -> Result<Vec<Finding>> {
-    let definition = TableDefinition::read(client, begin, &config.database.table)?;
-    findings_of(client, begin, &definition, config, depth)
+    let definition = TableDefinition::read(connection, &config.database.table)?;
+    findings_of(connection, &definition, config, depth)
 }
 
 fn findings_of(
-    client: &mut Client,
-    begin: &str,
+    connection: &mut Connection<'_>,
     definition: &TableDefinition,
     config: &Settings,
     depth: Depth,
 ) -> Result<Vec<Finding>> {
     let table = &config.database.table;
-    within_limits(client, begin, WHAT, |client| {
+    let tries_values = depth == Depth::Full || !definition.unlisted().is_empty();
+    let look = |client: &mut Client| {
         let mut findings = Vec::new();
         findings.extend(row_security::hidden_from_relay(client, config)?);
         if config.database.time_zone.is_none() {
             findings.extend(zones::finding(client, definition, Age::of(config.max_age))?);
         }
-        if depth == Depth::Full || !definition.unlisted().is_empty() {
+        if tries_values {
             for finding in check::findings(client, definition, config.max_failures)? {
                 // A quick check reports these findings only as warnings. The table has passed the check that every new
                 // session runs, so the relay can still send some events.
@@ -100,5 +98,7 @@ fn findings_of(
         }
         findings.extend(index::findings(client, table, &indexes)?);
         Ok(findings)
-    })
+    };
+    let found = if tries_values { connection.change("", look) } else { connection.ask("", look) };
+    found.map_err(|error| failure(WHAT, &error))
 }

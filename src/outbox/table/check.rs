@@ -15,8 +15,8 @@ use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Command, Remedy};
 use crate::error::{Error, Kind, Result, item};
 use crate::outbox::connect::cause::lacks_replica_identity;
+use crate::outbox::connect::connection::Connection;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, ClientExt, quote_identifier, quoted_table, render, values};
 use crate::text::quote_literal;
 
@@ -35,15 +35,15 @@ const VARYING: &str = "id event_id event_type payload created_at expired_at fail
 /// # Errors
 /// Fails with [`Kind::Configuration`] if the table is unusable. The error says what the table lacks and how to fix
 /// that.
-pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> Result<TableDefinition> {
-    let definition = TableDefinition::read(client, begin, table)?;
+pub(crate) fn complete(connection: &mut Connection<'_>, table: &TableName) -> Result<TableDefinition> {
+    let definition = TableDefinition::read(connection, table)?;
     if !definition.exists() {
-        return Err(elsewhere::not_found(client, begin, table));
+        return Err(elsewhere::not_found(connection, table));
     }
     // The schema check takes many round trips, so a new session runs it only if the table's definition looks
     // incomplete.
     if !definition.is_complete() || definition.unlisted().iter().any(|status| status != "SKIPPED") {
-        try_writes(client, begin, &definition)?;
+        try_writes(connection, &definition)?;
     }
     if definition.is_complete() {
         return Ok(definition);
@@ -56,10 +56,10 @@ pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> R
 }
 
 /// Fails if the table rejects the writes that the relay needs with any value of `max_failures`.
-pub(super) fn try_writes(client: &mut Client, begin: &str, definition: &TableDefinition) -> Result<()> {
-    let found = within_limits(client, begin, "checking which values the table accepts", |client| {
-        findings(client, definition, 1)
-    })?;
+pub(super) fn try_writes(connection: &mut Connection<'_>, definition: &TableDefinition) -> Result<()> {
+    let found = connection
+        .change("", |client| findings(client, definition, 1))
+        .map_err(|error| failure("checking which values the table accepts", &error))?;
     refuse(&definition.table, found)
 }
 

@@ -13,7 +13,8 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
-use crate::outbox::connect::session::within_limits;
+use crate::outbox::connect::connection::Connection;
+use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{
     self, Capabilities, ChangedRows, ClientExt, SecretIndex, from_row, quoted_table, values,
 };
@@ -194,22 +195,20 @@ pub(crate) struct TableDefinition {
 impl TableDefinition {
     /// Reads the table's columns. Fails if the table exists but lacks a column of an outbox, or has one of the wrong
     /// type.
-    pub(crate) fn read(client: &mut Client, begin: &str, table: &TableName) -> Result<Self> {
-        let columns = within_limits(client, begin, "reading the table's columns", |client| {
-            let read = |client: &mut Client, statement: &str| {
-                client.rows(statement, values![table = quoted_table(table)])
-            };
-            let rows = match read(client, &sql::with_parts(sql::table::COLUMNS)) {
-                // The role may lack pg_relation_size. It must then assume that the table has secret events.
-                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                    client.batch_execute("rollback")?;
-                    client.batch_execute(begin)?;
-                    read(client, &sql::render(sql::table::COLUMNS, &[("has_had_entries", "true")]))?
-                }
-                rows => rows?,
-            };
+    pub(crate) fn read(connection: &mut Connection<'_>, table: &TableName) -> Result<Self> {
+        let mut read = |statement: &str| -> QueryResult<Vec<Column>> {
+            let rows =
+                connection.ask("", |client| client.rows(statement, values![table = quoted_table(table)]))?;
             rows.iter().map(Column::read).collect()
-        })?;
+        };
+        let columns = match read(&sql::with_parts(sql::table::COLUMNS)) {
+            // The role may lack pg_relation_size. It must then assume that the table has secret events.
+            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+                read(&sql::render(sql::table::COLUMNS, &[("has_had_entries", "true")]))
+            }
+            columns => columns,
+        };
+        let columns = columns.map_err(|error| failure("reading the table's columns", &error))?;
         let definition = Self { table: table.clone(), columns };
         let reasons = definition.mismatches();
         if !definition.exists() || reasons.is_empty() {

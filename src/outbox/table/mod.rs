@@ -26,9 +26,7 @@ use crate::outbox::connect::cause::Cause;
 use crate::outbox::sql::{self, ClientExt, Values};
 use crate::shell;
 
-/// A result with the `postgres` crate's error. The caller that opened the transaction converts that error to an
-/// [`Error`].
-pub(crate) type QueryResult<T> = Result<T, postgres::Error>;
+pub(crate) use crate::outbox::connect::connection::QueryResult;
 
 /// Runs a read-only statement that may fail, and keeps the transaction usable. The inner error is the server's answer
 /// to the statement. The outer error means that the server or the session failed, which says nothing about the table.

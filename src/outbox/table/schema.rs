@@ -22,8 +22,9 @@ use crate::config::{Database, Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result, Server};
-use crate::outbox::connect::failure::failure_needing;
-use crate::outbox::connect::session::{SessionOpener, within_limits};
+use crate::outbox::connect::connection::Connection;
+use crate::outbox::connect::failure::{failure, failure_needing};
+use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 use crate::shell;
 
@@ -125,12 +126,11 @@ pub(crate) fn apply(database: &Database, notifies: bool, caller: Caller) -> Resu
         Err(error) if error.kind() == Kind::Configuration => SessionOpener::default().open(database)?,
         opened => opened?,
     };
-    let begin = session.begin_sql();
     let database = database.clone();
-    session.call_for(INIT_MAX, "init", move |client| {
-        let done = Init { client, table: &database.table, notifies, caller }.run(&database, &begin)?;
+    session.on_connection_for(INIT_MAX, "init", move |connection| {
+        let done = Init { connection, table: &database.table, notifies, caller }.run(&database)?;
         if done == Initialised::Created {
-            elsewhere::warn_of_second(client, &begin, &database.table);
+            elsewhere::warn_of_second(connection, &database.table);
         }
         Ok(done)
     })
@@ -188,23 +188,23 @@ struct FunctionChanges {
 }
 
 /// One run of `init`.
-struct Init<'a> {
-    client: &'a mut Client,
+struct Init<'a, 'c> {
+    connection: &'a mut Connection<'c>,
     table: &'a TableName,
     notifies: bool,
     caller: Caller,
 }
 
-impl Init<'_> {
-    fn run(&mut self, database: &Database, begin: &str) -> Result<Initialised> {
+impl Init<'_, '_> {
+    fn run(&mut self, database: &Database) -> Result<Initialised> {
         let table = self.table;
         self.prepare_session()?;
-        let definition = TableDefinition::read(self.client, begin, table)?;
+        let definition = TableDefinition::read(self.connection, table)?;
         let relation = self.retry_on_lock_timeout(|client| Relation::read(client, table))?;
         check::refuse(table, relation.finding())?;
         if definition.exists() {
-            check::try_writes(self.client, begin, &definition)?;
-            zones::require_known(self.client, begin, &definition, database, Age::Unlimited)?;
+            check::try_writes(self.connection, &definition)?;
+            zones::require_known(self.connection, &definition, database, Age::Unlimited)?;
         }
         let indexes = self.indexes_to_build(&definition, &relation)?;
         if indexes.contains(&Index::Keys) && definition.column("ordering_key").is_some() {
@@ -240,20 +240,16 @@ impl Init<'_> {
         }
         if self.caller == Caller::Command {
             // This check comes last, because its remedy needs the advanced sequence, and its query needs the indexes.
-            self.refuse_repeated_ids(begin, &definition, &relation)?;
+            self.refuse_repeated_ids(&definition, &relation)?;
         }
         Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
     }
 
-    fn refuse_repeated_ids(
-        &mut self,
-        begin: &str,
-        definition: &TableDefinition,
-        relation: &Relation,
-    ) -> Result<()> {
-        let findings = within_limits(self.client, begin, "looking for repeated ids", |client| {
-            ids::all_rows(client, definition, relation)
-        })?;
+    fn refuse_repeated_ids(&mut self, definition: &TableDefinition, relation: &Relation) -> Result<()> {
+        let findings = self
+            .connection
+            .ask("", |client| ids::all_rows(client, definition, relation))
+            .map_err(|error| failure("looking for repeated ids", &error))?;
         match findings.iter().find_map(Finding::to_error) {
             Some(error) => Err(error),
             None => Ok(()),
@@ -410,9 +406,10 @@ impl Init<'_> {
         let failed = |error| failure_needing(&what, &error, remedy);
         let blocked = [Some(&SqlState::LOCK_NOT_AVAILABLE), Some(&SqlState::T_R_DEADLOCK_DETECTED)];
         loop {
-            match work(self.client) {
+            let client = self.connection.client().map_err(failed)?;
+            match work(client) {
                 Err(error) if blocked.contains(&error.code()) && started.elapsed() < WAIT_MAX => {
-                    wait::for_holders(self.client, self.table, started).map_err(failed)?;
+                    wait::for_holders(client, self.table, started).map_err(failed)?;
                 }
                 done => return done.map_err(failed),
             }

@@ -7,7 +7,8 @@ use super::definition::{TableDefinition, column_names};
 use crate::config::Database;
 use crate::error::Result;
 use crate::error::finding::Finding;
-use crate::outbox::connect::session::within_limits;
+use crate::outbox::connect::connection::Connection;
+use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, ClientExt, values};
 
 /// Whether the setting `max_age` lets `created_at` decide when an event expires.
@@ -41,8 +42,7 @@ fn decide_events(definition: &TableDefinition, age: Age) -> bool {
 
 /// Fails if the zone of the table's deadlines or due times is not known.
 pub(crate) fn require_known(
-    client: &mut Client,
-    begin: &str,
+    connection: &mut Connection<'_>,
     definition: &TableDefinition,
     database: &Database,
     age: Age,
@@ -51,8 +51,9 @@ pub(crate) fn require_known(
     if database.time_zone.is_some() || !decide_events(definition, age) {
         return Ok(());
     }
-    let found =
-        within_limits(client, begin, "reading the time zone", |client| finding(client, definition, age))?;
+    let found = connection
+        .ask("", |client| finding(client, definition, age))
+        .map_err(|error| failure("reading the time zone", &error))?;
     match found.and_then(|finding| finding.to_error()) {
         Some(error) => Err(error),
         None => Ok(()),

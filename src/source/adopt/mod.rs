@@ -25,7 +25,8 @@ use postgres::Row;
 
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
-use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
+use crate::outbox::connect::opener::SessionOpener;
+use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::sql::{self, ClientExt, from_row, quoted_table, values};
 use crate::outbox::table::QueryResult;
 use crate::outbox::table::definition::TableDefinition;
@@ -65,10 +66,10 @@ pub(crate) struct Proposal {
 pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal> {
     let mut session = SessionOpener::default().open(database)?;
     let pattern = name.clone();
-    let found = session.within_limits(WHAT, move |client| source::tables(client, &pattern))?;
+    let found = session.change(WHAT, move |client| source::tables(client, &pattern))?;
     let tables: Vec<_> = found.into_iter().filter(|table| table.exists).map(|table| table.name).collect();
     let table = tables.first().map(quoted_table);
-    let mut columns: Vec<_> = session.within_limits(WHAT, |client| {
+    let mut columns: Vec<_> = session.change(WHAT, |client| {
         client.rows(sql::adopt::COLUMNS, values![table])?.iter().map(column).collect()
     })?;
     let first = match tables.first() {
@@ -108,7 +109,7 @@ fn unused_name(session: &mut DatabaseSession, source: &TableName, outbox: &Table
     }
 
     let mut name = TableName { schema: outbox.schema.clone(), name: format!("{stem}_events") };
-    session.within_limits(WHAT, move |client| {
+    session.change(WHAT, move |client| {
         let mut number = 1;
         while source::tables(client, &name)?.iter().any(|table| table.exists) {
             number += 1;
@@ -122,7 +123,7 @@ fn unused_name(session: &mut DatabaseSession, source: &TableName, outbox: &Table
 fn log_readers(database: &Database, tables: &[TableName]) -> Vec<String> {
     let tables: Vec<_> = tables.iter().map(quoted_table).collect();
     let read = SessionOpener::default().open(database).and_then(|mut session| {
-        session.within_limits(WHAT, move |client| {
+        session.change(WHAT, move |client| {
             let rows = client.rows(sql::adopt::LOG_READERS, values![tables, names_max = READERS_MAX])?;
             rows.iter().map(|row| row.try_get("reader")).collect()
         })
@@ -140,7 +141,7 @@ fn column(row: &Row) -> QueryResult<SourceColumn> {
 
 fn not_found(session: &mut DatabaseSession, table: &TableName) -> Result<Error> {
     let name = table.name.clone();
-    let remedy = session.within_limits(WHAT, |client| {
+    let remedy = session.change(WHAT, |client| {
         let Some(row) = client.rows(sql::adopt::SIMILAR, values![name])?.pop() else {
             return Ok("check the table's name, and that DATABASE_URL names the right database".into());
         };
@@ -156,9 +157,8 @@ fn is_foreign(session: &mut DatabaseSession, table: &TableName) -> Result<bool> 
 
 /// Returns the table's definition, or `None` if its columns are not those of an outbox.
 fn outbox_definition(session: &mut DatabaseSession, table: &TableName) -> Result<Option<TableDefinition>> {
-    let begin = session.begin_sql();
     let table = table.clone();
-    match session.call(WHAT, move |client| TableDefinition::read(client, &begin, &table)) {
+    match session.on_connection(WHAT, move |connection| TableDefinition::read(connection, &table)) {
         Err(error) if error.kind() != Kind::Configuration => Err(error),
         definition => Ok(definition.ok()),
     }

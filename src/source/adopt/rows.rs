@@ -204,7 +204,7 @@ impl Reader {
         // The timeout is at least 1 ms, because PostgreSQL takes 0 to mean no timeout.
         let milliseconds = self.deadline.saturating_duration_since(Instant::now()).as_millis().max(1);
         let limits = render(sql::adopt::LIMITS, &[("milliseconds", &milliseconds.to_string())]);
-        self.session.within_limits(what, move |client| {
+        self.session.change(what, move |client| {
             client.batch_execute(&limits)?;
             client.rows(&statement, parameters)?.iter().map(read).collect()
         })

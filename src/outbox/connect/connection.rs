@@ -1,0 +1,131 @@
+//! Runs transactions on a session's thread, in as few round trips as possible. The client cannot send a statement
+//! before the last one is answered, so a transaction for each statement would triple the time with a distant server.
+//!
+//! A *question* is work that only reads. Questions that follow each other share a read-only transaction, and the
+//! COMMIT of that transaction travels with the BEGIN of the next. A question that fails aborts the transaction. That
+//! spoils no other, because the earlier questions have their answers, and the next one gets a new transaction.
+//!
+//! Each transaction has its own settings, so all this works behind a transaction pooler.
+
+use std::time::{Duration, Instant};
+
+use postgres::Client;
+use postgres::error::SqlState;
+
+use crate::outbox::sql::session;
+
+/// A question joins only a transaction that is younger than this. The limit bounds how much longer the questions hold
+/// their locks on the table, and how far `now()` lags behind the clock.
+const SHARED_MAX: Duration = Duration::from_millis(500);
+
+pub(crate) type QueryResult<T> = Result<T, postgres::Error>;
+
+/// Work that only reads, and that may be run twice.
+pub(crate) trait Question<T>: FnOnce(&mut Client) -> QueryResult<T> + Clone {}
+
+impl<T, F: FnOnce(&mut Client) -> QueryResult<T> + Clone> Question<T> for F {}
+
+/// A transaction that a question has left open, or that has failed.
+pub(super) struct OpenTransaction {
+    /// The statements that ran after the transaction's BEGIN, or `None` if no question can join the transaction.
+    setup: Option<String>,
+    began: Instant,
+}
+
+/// A session's client, with the transaction that is open on it. Its methods block, so only the session's thread has one.
+pub(crate) struct Connection<'a> {
+    pub(super) client: &'a mut Client,
+    /// The SQL that opens a transaction and sets its timeouts.
+    pub(super) begin: &'a str,
+    pub(super) open: &'a mut Option<OpenTransaction>,
+}
+
+impl Connection<'_> {
+    /// Runs a question within the session's time limits. `setup` has further settings, such as those for the planner,
+    /// and only questions with the same `setup` share a transaction.
+    ///
+    /// `work` must not change a setting, unless it does so in a savepoint that it rolls back.
+    pub(crate) fn ask<T>(&mut self, setup: &str, work: impl Question<T>) -> QueryResult<T> {
+        if self.shared_setup() == Some(setup) {
+            if let Some(result) = self.join(work.clone()) {
+                return result;
+            }
+        }
+        self.begin_with(&[self.begin, session::READ_ONLY, setup].join(";\n"))?;
+        let began = Instant::now();
+        let answer = work(self.client)?;
+        *self.open = Some(OpenTransaction { setup: Some(setup.into()), began });
+        Ok(answer)
+    }
+
+    /// Runs a question that reads no table, and so needs neither time limits nor a plan. It joins any transaction of
+    /// other questions, and opens none.
+    pub(crate) fn ask_fact<T>(&mut self, work: impl Question<T>) -> QueryResult<T> {
+        if self.shared_setup().is_some() {
+            if let Some(result) = self.join(work.clone()) {
+                return result;
+            }
+        }
+        work(self.client()?)
+    }
+
+    /// Runs `work` in a transaction of its own, within the session's time limits, and commits it. The transaction may
+    /// write and lock rows. `setup` runs first.
+    pub(crate) fn change<T>(
+        &mut self,
+        setup: &str,
+        work: impl FnOnce(&mut Client) -> QueryResult<T>,
+    ) -> QueryResult<T> {
+        self.change_after(&[self.begin, setup].join(";\n"), work)
+    }
+
+    /// Works like [`Connection::change`], for a transaction that has its own `begin`, with other settings.
+    pub(crate) fn change_after<T>(
+        &mut self,
+        begin: &str,
+        work: impl FnOnce(&mut Client) -> QueryResult<T>,
+    ) -> QueryResult<T> {
+        self.begin_with(begin)?;
+        let done = work(self.client)?;
+        self.end()?;
+        Ok(done)
+    }
+
+    /// Returns the client outside any transaction, for work that begins and ends its own.
+    pub(crate) fn client(&mut self) -> QueryResult<&mut Client> {
+        self.end()?;
+        Ok(self.client)
+    }
+
+    /// Ends the open transaction, if there is one. COMMIT rolls a failed transaction back.
+    pub(crate) fn end(&mut self) -> QueryResult<()> {
+        match self.open.take() {
+            Some(_) => self.client.batch_execute("commit"),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the setup of the open transaction, if a question may still join it.
+    fn shared_setup(&self) -> Option<&str> {
+        self.open.as_ref().filter(|open| open.began.elapsed() < SHARED_MAX)?.setup.as_deref()
+    }
+
+    /// Ends the open transaction and begins another, in one round trip.
+    fn begin_with(&mut self, begin: &str) -> QueryResult<()> {
+        match self.open.replace(OpenTransaction { setup: None, began: Instant::now() }) {
+            Some(_) => self.client.batch_execute(&format!("commit;\n{begin}")),
+            None => self.client.batch_execute(begin),
+        }
+    }
+
+    /// Runs a question in the open transaction. Returns `None` if the question has to be asked again, because an
+    /// earlier one has aborted the transaction with an error that it then ignored.
+    fn join<T>(&mut self, work: impl Question<T>) -> Option<QueryResult<T>> {
+        let result = work(self.client);
+        let Err(error) = &result else { return Some(result) };
+        if let Some(open) = self.open {
+            open.setup = None;
+        }
+        (error.code() != Some(&SqlState::IN_FAILED_SQL_TRANSACTION)).then_some(result)
+    }
+}
