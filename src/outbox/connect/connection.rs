@@ -58,6 +58,26 @@ impl Connection<'_> {
         Ok(answer)
     }
 
+    /// Runs a question about one of many tables. Only questions with the same `table` and `begin` share a transaction,
+    /// so that the locks of many tables never pile up. `begin` must open a read-only transaction.
+    ///
+    /// Unless it joins a transaction, `work` is given the SQL that begins one. It has to send that first, and may do so
+    /// in the round trip of its own statements. It must not ignore an error.
+    pub(crate) fn ask_about<T, E>(
+        &mut self,
+        table: &str,
+        begin: &str,
+        work: impl FnOnce(&mut Client, Option<String>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let setup = format!("{begin}\n{table}");
+        let beginning = (self.shared_setup() != Some(setup.as_str())).then(|| self.beginning(begin));
+        let answer = work(self.client, beginning);
+        if let Some(open) = self.open {
+            open.setup = answer.is_ok().then_some(setup);
+        }
+        answer
+    }
+
     /// Runs a question that reads no table, and so needs neither time limits nor a plan. It joins any transaction of
     /// other questions, and opens none.
     pub(crate) fn ask_fact<T>(&mut self, work: impl Question<T>) -> QueryResult<T> {
@@ -112,9 +132,15 @@ impl Connection<'_> {
 
     /// Ends the open transaction and begins another, in one round trip.
     fn begin_with(&mut self, begin: &str) -> QueryResult<()> {
+        let beginning = self.beginning(begin);
+        self.client.batch_execute(&beginning)
+    }
+
+    /// Returns the SQL that ends the open transaction and begins another. The new one counts as open from now on.
+    fn beginning(&mut self, begin: &str) -> String {
         match self.open.replace(OpenTransaction { setup: None, began: Instant::now() }) {
-            Some(_) => self.client.batch_execute(&format!("commit;\n{begin}")),
-            None => self.client.batch_execute(begin),
+            Some(_) => format!("commit;\n{begin}"),
+            None => begin.into(),
         }
     }
 
