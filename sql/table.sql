@@ -177,18 +177,21 @@ group by id
 having id is null or count(*) > 1
 order by id is null, 1
 
--- name: index_state
--- Returns whether an index belongs to the table, whether it is valid, and its definition. Returns no rows if no
--- relation has that name. Reads the catalog only.
--- $index text: the index's quoted name
+-- name: index_states
+-- Returns one row for each of the names, in their order. It says whether a relation has that name, whether that is an
+-- index of the table, whether it is valid, and its definition. Reads the catalog only.
+-- $indexes text[]: the quoted names of the indexes
 -- $table text: the table's quoted name
 select
+    relation is not null as is_present,
     coalesce(index.indrelid = to_regclass($table), false) as is_ours,
     coalesce(index.indisvalid, false) as is_valid,
-    coalesce(substring(pg_get_indexdef(relation.oid) from ' USING (.*)$'), '') as definition
-from pg_class as relation
-left join pg_index as index on index.indexrelid = relation.oid
-where relation.oid = to_regclass($index)
+    coalesce(substring(pg_get_indexdef(relation) from ' USING (.*)$'), '') as definition
+from unnest($indexes) with ordinality as wanted (name, place)
+cross join to_regclass(name) as relation
+-- `offset 0` makes the server look each index up. A join might read all of pg_index.
+left join lateral (select * from pg_index where indexrelid = relation offset 0) as index on true
+order by place
 
 -- name: indexes_on_status
 -- Lists the table's indexes that have status as a column or in their predicate, apart from outboxd's. `is_by_deadline` is

@@ -4,7 +4,7 @@
 use postgres::Client;
 
 use super::definition::{Relation, TableDefinition};
-use super::{QueryResult, attempt};
+use super::{QueryResult, attempt_after};
 use crate::config::TableName;
 use crate::error::Kind;
 use crate::error::finding::{Finding, State};
@@ -74,9 +74,8 @@ pub(super) fn unfinished_rows(
     }
     let table = &definition.table;
     let question = render(sql::table::BAD_IDS, &[("table", &quoted_table(table))]);
-    client.batch_execute(sql::session::BY_INDEX)?;
     // An error is ignored here, because another check reports that the role may not read the table.
-    let found = attempt(client, &question, values![])?.unwrap_or_default();
+    let found = attempt_after(client, sql::session::BY_INDEX, &question, values![])?.unwrap_or_default();
 
     let mut findings = Vec::new();
     for row in found {

@@ -1,6 +1,6 @@
 //! Finds out which of outboxd's indexes are missing or unusable on the table.
 
-use postgres::Client;
+use postgres::{Client, Row};
 
 use super::ddl::{Index, quoted_index};
 use super::definition::{Column, TableDefinition};
@@ -57,17 +57,26 @@ pub(super) fn optional(client: &mut Client, definition: &TableDefinition) -> Que
     Ok(lacking)
 }
 
-pub(super) fn state(client: &mut Client, table: &TableName, index: Index) -> QueryResult<IndexState> {
-    let values = values![index = quoted_index(table, index), table = quoted_table(table)];
-    let rows = client.rows(sql::table::INDEX_STATE, values)?;
-    let Some(row) = rows.first() else { return Ok(IndexState::Missing) };
-    let index_sql = row.try_get("definition")?;
-    Ok(match (row.try_get("is_ours")?, row.try_get("is_valid")?) {
-        (false, _) => IndexState::Foreign,
-        (true, false) => IndexState::Invalid,
-        (true, true) if fits(index, index_sql) => IndexState::Usable,
-        (true, true) => IndexState::Different,
-    })
+/// Returns each of `indexes` with its state.
+pub(super) fn states(
+    client: &mut Client,
+    table: &TableName,
+    indexes: &[Index],
+) -> QueryResult<Vec<(Index, IndexState)>> {
+    let names: Vec<_> = indexes.iter().map(|&index| quoted_index(table, index)).collect();
+    let rows =
+        client.rows(sql::table::INDEX_STATES, values![indexes = names, table = quoted_table(table)])?;
+    let with_state = |(&index, row): (&Index, Row)| {
+        let state = match (row.try_get("is_present")?, row.try_get("is_ours")?, row.try_get("is_valid")?) {
+            (false, _, _) => IndexState::Missing,
+            (true, false, _) => IndexState::Foreign,
+            (true, true, false) => IndexState::Invalid,
+            (true, true, true) if fits(index, row.try_get("definition")?) => IndexState::Usable,
+            (true, true, true) => IndexState::Different,
+        };
+        Ok((index, state))
+    };
+    indexes.iter().zip(rows).map(with_state).collect()
 }
 
 pub(super) fn findings(
@@ -76,11 +85,11 @@ pub(super) fn findings(
     indexes: &[Index],
 ) -> QueryResult<Vec<Finding>> {
     let mut findings = Vec::new();
-    for &index in indexes {
+    for (index, state) in states(client, table, indexes)? {
         let name = quoted_index(table, index);
         let run = Remedy::step("run", init_command(table));
         let lacks = format!("table {table} lacks the index {name}");
-        let (what, remedy) = match state(client, table, index)? {
+        let (what, remedy) = match state {
             IndexState::Usable => continue,
             // Only a table with secret events needs this index, and `diagnosis/secrets.rs` looks for those.
             IndexState::Missing if index == Index::Secret => continue,

@@ -5,7 +5,7 @@ use postgres::Client;
 
 use super::definition::{Relation, TableDefinition};
 use super::function::{FINGERPRINTS, Function};
-use super::{QueryResult, attempt, init_command, zones};
+use super::{QueryResult, attempt_after, init_command, zones};
 use crate::error::finding::Finding;
 use crate::error::item;
 use crate::error::remedy::{Remedy, ShellCommand};
@@ -158,8 +158,8 @@ pub(super) fn findings(
 fn has_keys(client: &mut Client, definition: &TableDefinition) -> QueryResult<bool> {
     let has_id_index = definition.capabilities().has_id_index.to_string();
     let values = [("table", &*quoted_table(&definition.table)), ("has_id_index", &has_id_index)];
-    client.batch_execute(sql::session::BY_INDEX)?;
-    let rows = attempt(client, &render(sql::functions::HAS_KEYS, &values), values![])?.unwrap_or_default();
+    let question = render(sql::functions::HAS_KEYS, &values);
+    let rows = attempt_after(client, sql::session::BY_INDEX, &question, values![])?.unwrap_or_default();
     rows.first().map_or(Ok(false), |row| row.try_get(0))
 }
 

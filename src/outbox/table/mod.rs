@@ -35,7 +35,17 @@ pub(crate) fn attempt(
     statement: &str,
     parameters: Values<'_>,
 ) -> QueryResult<QueryResult<Vec<Row>>> {
-    client.batch_execute(sql::check::BEGIN)?;
+    attempt_after(client, "", statement, parameters)
+}
+
+/// Works like [`attempt`]. The settings in `setup` apply to this statement only.
+fn attempt_after(
+    client: &mut Client,
+    setup: &str,
+    statement: &str,
+    parameters: Values<'_>,
+) -> QueryResult<QueryResult<Vec<Row>>> {
+    client.batch_execute(&[sql::check::BEGIN, setup].join(";\n"))?;
     match client.rows(statement, parameters) {
         Err(error)
             if matches!(Cause::of(&error), Cause::Resources | Cause::Contention | Cause::Interrupted) =>

@@ -138,7 +138,7 @@ pub(crate) fn apply(database: &Database, notifies: bool, caller: Caller) -> Resu
 
 /// Drops the invalid index that an interrupted build has left, if any. Then builds the index, if `action` says so.
 fn plain_index(client: &mut Client, table: &TableName, index: Index, action: IndexAction) -> QueryResult<()> {
-    if index::state(client, table, index)? == IndexState::Invalid {
+    if index::states(client, table, &[index])? == [(index, IndexState::Invalid)] {
         client.batch_execute(&ddl::index_drop(table, index))?;
     }
     match action {
@@ -299,8 +299,11 @@ impl Init<'_, '_> {
     fn indexes_to_build(&mut self, definition: &TableDefinition, relation: &Relation) -> Result<Vec<Index>> {
         let mut to_build = Vec::new();
         let optional = self.retry_on_lock_timeout(|client| index::optional(client, definition))?;
-        for index in Index::REQUIRED.into_iter().chain(optional) {
-            match self.retry_on_lock_timeout(|client| index::state(client, &relation.table, index))? {
+        let wanted = [&Index::REQUIRED[..], &optional].concat();
+        for (index, state) in
+            self.retry_on_lock_timeout(|client| index::states(client, &relation.table, &wanted))?
+        {
+            match state {
                 IndexState::Missing | IndexState::Invalid => to_build.push(index),
                 IndexState::Foreign if index.is_required() => {
                     let name = ddl::quoted_index(self.table, index);
