@@ -35,6 +35,8 @@ enum Printed {
     Brace,
     /// The `events` array has been opened and not yet closed.
     Events,
+    /// The same, in a document that has no `command` yet.
+    BareEvents,
 }
 
 fn unfinished() -> MutexGuard<'static, Option<OpenDocument>> {
@@ -90,6 +92,14 @@ pub(super) fn begin_events() -> String {
     format!(r#"{brace}"command":{},"events":["#, json!(document.command))
 }
 
+/// Works like [`begin_events`], for a document that names its command only if it fails.
+pub(super) fn begin_bare_events() -> &'static str {
+    if let Some(document) = unfinished().as_mut() {
+        document.printed = Printed::BareEvents;
+    }
+    r#"{"events":["#
+}
+
 /// Records that the JSON document has been printed completely.
 pub(super) fn finished() {
     *unfinished() = None;
@@ -105,5 +115,6 @@ pub(super) fn fail(error: impl Display, exit: Exit) {
         // The second `events` key overrides the first with null, so that a reader that ignores `error` cannot mistake
         // the partial list for a complete one.
         Printed::Events => format!(r#"],{fields},"events":null}}"#),
+        Printed::BareEvents => format!(r#"],"command":{},{fields},"events":null}}"#, json!(command)),
     });
 }

@@ -1,4 +1,7 @@
 //! The `outboxd list` command, which prints the events that match a filter.
+//!
+//! The list is printed page by page, so its memory does not grow with `--limit`. No transaction is open while a page is
+//! printed, because a reader such as `less` may keep the command waiting, and with it a migration.
 
 use clap::{ArgMatches, Command};
 use serde_json::json;
@@ -7,13 +10,17 @@ use super::no_match;
 use super::{filter, report};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
-use crate::cli::print;
+use crate::cli::{document, print};
 use crate::error::Error;
+use crate::outbox::operate::list::Pages;
 use crate::outbox::operate::report_hidden_rows;
-use crate::outbox::{self, Outbox};
+use crate::outbox::{self, Listed, Outbox};
 
 /// The number of events that are listed if `--limit` is not given.
 const LIMIT: u64 = 100;
+
+/// Each page but the last has at least this many events.
+const PAGE_EVENTS: usize = 1_000;
 
 pub(super) fn command() -> Command {
     let command = Command::new("list").about("List events, without their payloads");
@@ -28,37 +35,74 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn list(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Error> {
-    report_hidden_rows(outbox, &["select"])?;
     let mut filter = filter::read(matches);
-    let missing = filter::look_up(outbox, &mut filter)?.missing;
-    let _errors = print::Last::new(|| {
-        for message in missing {
-            print::error(message);
-        }
-    });
-
-    let limit = filter::limit(matches).unwrap_or(LIMIT);
     let after = filter::one(matches, "after");
-    let list = outbox::List { filter: filter.clone(), limit, newest: matches.get_flag("newest"), after };
-    let listing = outbox.list(&list)?;
-    if listing.events.is_empty() && after.is_none() {
+    let mut _errors = None;
+    let (mut pages, first) = outbox.together(|outbox| {
+        report_hidden_rows(outbox, &["select"])?;
+        let missing = filter::look_up(outbox, &mut filter)?.missing;
+        _errors = Some(print::Last::new(|| {
+            for message in missing {
+                print::error(message);
+            }
+        }));
+
+        let limit = filter::limit(matches).unwrap_or(LIMIT);
+        let list = outbox::List { filter: filter.clone(), limit, newest: matches.get_flag("newest"), after };
+        let mut pages = Pages::open(outbox, &list)?;
+        let first = pages.read(outbox, PAGE_EVENTS)?;
+        Ok::<_, Error>((pages, first))
+    })?;
+    if first.is_empty() && after.is_none() {
         for hint in no_match::hints(&filter) {
             print::note(hint);
         }
     }
 
     if matches.get_flag("json") {
-        let events: Vec<_> = listing.events.iter().map(report::event).collect();
-        print::line(json!({ "events": events, "next_after": listing.next_after }));
-        return Ok(Exit::Done);
-    }
-    if listing.events.is_empty() {
-        print::line("no events");
+        print_as_json(outbox, &mut pages, first)?;
     } else {
-        print::lines(report::table(&listing.events));
-    }
-    if let Some(after) = listing.next_after {
-        print::line(format_args!("there may be more: --after {after}"));
+        print_as_table(outbox, &mut pages, first)?;
     }
     Ok(Exit::Done)
+}
+
+/// Returns the next page, which is empty only at the end of the list.
+fn next_page(outbox: &mut Outbox, pages: &mut Pages) -> Result<Vec<Listed>, Error> {
+    outbox.together(|outbox| pages.read(outbox, PAGE_EVENTS))
+}
+
+/// Prints the list as one line. After an error the document is still open, and [`document::fail`] closes it.
+fn print_as_json(outbox: &mut Outbox, pages: &mut Pages, mut page: Vec<Listed>) -> Result<(), Error> {
+    print::text(document::begin_bare_events());
+    let mut separator = "";
+    while !page.is_empty() {
+        let events: Vec<_> = page.iter().map(|event| report::event(event).to_string()).collect();
+        print::text(&format!("{separator}{}", events.join(",")));
+        separator = ",";
+        page = next_page(outbox, pages)?;
+    }
+    print::line(format_args!(r#"],"next_after":{}}}"#, json!(pages.next_after())));
+    document::finished();
+    Ok(())
+}
+
+/// Each page has the widths that fit its own events. So a terminal, where columns may move below their row, gets the
+/// head with each page. A program gets only one head.
+fn print_as_table(outbox: &mut Outbox, pages: &mut Pages, mut page: Vec<Listed>) -> Result<(), Error> {
+    let print_more = |after| print::line(format_args!("there may be more: --after {after}"));
+    if page.is_empty() {
+        print::line("no events");
+    }
+
+    let mut has_head = true;
+    while let Some(last) = page.last().map(|event| event.id) {
+        print::lines(report::table(&page).split_off(usize::from(!has_head)));
+        has_head = print::terminal().is_some();
+        page = next_page(outbox, pages).inspect_err(|_| print_more(last))?;
+    }
+    if let Some(after) = pages.next_after() {
+        print_more(after);
+    }
+    Ok(())
 }

@@ -51,13 +51,14 @@ pub(super) fn perform(name: &str, matches: &ArgMatches, environment: &Environmen
     if let Err(error) = doubt::refuse(name, matches) {
         return Ok(ended(Err(error)));
     }
-    let result = Outbox::with(&config).together(|outbox| match name {
-        "show" => show::show(outbox, &config.routing, matches),
-        "retry" => retry::retry(outbox, matches),
-        "skip" => skip::skip(outbox, matches),
-        "purge" => purge::purge(outbox, config.retention, matches),
-        _ => list::list(outbox, matches),
-    });
+    let mut outbox = Outbox::with(&config);
+    let result = match name {
+        "show" => outbox.together(|outbox| show::show(outbox, &config.routing, matches)),
+        "retry" => outbox.together(|outbox| retry::retry(outbox, matches)),
+        "skip" => outbox.together(|outbox| skip::skip(outbox, matches)),
+        "purge" => outbox.together(|outbox| purge::purge(outbox, config.retention, matches)),
+        _ => list::list(&mut outbox, matches),
+    };
     Ok(ended(result))
 }
 

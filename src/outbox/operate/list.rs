@@ -73,27 +73,49 @@ pub struct Listing {
 }
 
 pub(super) fn list(outbox: &mut Outbox, list: &List) -> Result<Listing> {
-    let List { filter, limit, newest, after } = list.clone();
-    let selection = Selection {
-        what: "listing events",
-        filter,
-        after,
-        limit: Some(limit),
-        newest,
-        ..Selection::default()
-    };
-    let now = outbox.now()?;
-    let mut cursor = FilterCursor::open(outbox, selection, now)?;
+    let mut pages = Pages::open(outbox, list)?;
+    let events = pages.read(outbox, usize::MAX)?;
+    Ok(Listing { events, next_after: pages.next_after() })
+}
 
-    let mut events = Vec::new();
-    while let Some(rows) = cursor.next(outbox)? {
-        events.extend(listed(outbox, &rows)?);
+/// A list that is read piece by piece. All pieces count the filter's relative times from the same moment.
+pub(crate) struct Pages {
+    cursor: FilterCursor,
+    newest: bool,
+}
+
+impl Pages {
+    pub(crate) fn open(outbox: &mut Outbox, list: &List) -> Result<Self> {
+        let List { filter, limit, newest, after } = list.clone();
+        let selection = Selection {
+            what: "listing events",
+            filter,
+            after,
+            limit: Some(limit),
+            newest,
+            ..Selection::default()
+        };
+        let now = outbox.now()?;
+        Ok(Self { cursor: FilterCursor::open(outbox, selection, now)?, newest })
     }
-    if newest {
-        events.sort_by_key(|event| Reverse(event.id));
+
+    /// Reads the next events, until it has at least `events_min` or the list has ended.
+    pub(crate) fn read(&mut self, outbox: &mut Outbox, events_min: usize) -> Result<Vec<Listed>> {
+        let mut events = Vec::new();
+        while events.len() < events_min {
+            let Some(rows) = self.cursor.next(outbox)? else { break };
+            events.extend(listed(outbox, &rows)?);
+        }
+        if self.newest {
+            events.sort_by_key(|event| Reverse(event.id));
+        }
+        Ok(events)
     }
-    let next_after = if cursor.left == 0 { cursor.after } else { None };
-    Ok(Listing { events, next_after })
+
+    /// Returns the [`Listing::next_after`] of a list that has been read to its end.
+    pub(crate) fn next_after(&self) -> Option<i64> {
+        if self.cursor.left == 0 { self.cursor.after } else { None }
+    }
 }
 
 /// Reads the events with the ids `rows`. If those ids ascend, the events come in the same order.

@@ -12,6 +12,7 @@ mod lag;
 mod library;
 mod names;
 pub mod odd;
+mod pages;
 mod printed;
 mod purge;
 mod random;
