@@ -79,7 +79,7 @@ begin
         select case
             when octet_length(headers::text) > 1048576 then 'headers has more than 1048576 bytes'
             when jsonb_path_exists(headers, 'strict $.**{127 to last} ? (@.type() == "object" || @.type() == "array")')
-                then 'headers is nested too deeply'
+                then 'headers is nested more than 127 levels deep'
             -- Before node is read: jsonb_path_query takes quadratic time.
             when jsonb_array_length(jsonb_path_query_array(headers, 'strict $.**')) > 2001
                 then 'headers has more than 2000 values'
@@ -91,9 +91,9 @@ begin
                 ) as name
                 where octet_length(name) > 255
             ) then 'headers has a name of more than 255 bytes'
-            when (select sum(bytes) - 1 from node) > 129872 then 'headers takes more than a message can carry'
+            when (select sum(bytes) - 1 from node) > 129872 then 'headers takes more than 129872 bytes in a message'
             when jsonb_path_exists(headers, 'strict $.** ? (@.type() == "number" && @.abs() > 1.7976931348623157e308)')
-                then 'headers has a number that is too large'
+                then 'headers has a number beyond the range of a 64-bit float'
             when exists (
                 select
                 from jsonb_path_query(headers, 'strict $.keyvalue() ? (@.key == "CC" || @.key == "BCC").value') as keys

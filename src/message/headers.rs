@@ -21,17 +21,23 @@ const FRAME_OVERHEAD: usize = 8;
 pub(crate) const HEADERS_TEXT_MAX: usize = 8 * FRAME_MAX as usize;
 
 /// The maximum number of values in a message's headers, including nested values. The AMQP client's encoding time grows
-/// quadratically with this number (measured: 0.1 s for 2,000, 6 s for 14,000).
+/// quadratically with this number (measured: 0.1 s for 2,000, 6 s for 14,000). The part `headers_size` of
+/// `sql/values.sql` keeps a claim of such events small.
 pub(super) const VALUES_MAX: usize = 2_000;
+
+/// `serde_json` parses objects and arrays that are nested at most this deep.
+const DEPTH_MAX: usize = 127;
 
 /// Parses the stored headers, and drops the mark of a secret event. The error says why no message can carry them.
 pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
     let json = match stored {
         Headers::None => return Ok(Map::new()),
         Headers::TooLarge(size) => {
-            return Err(format!("headers have {size} bytes, more than a message can carry"));
+            return Err(format!(
+                "headers have {size} bytes as JSON text, at most {HEADERS_TEXT_MAX} can be sent"
+            ));
         }
-        Headers::Json(text) => parse_exactly(text).map_err(|_| "headers are not readable as JSON")?,
+        Headers::Json(text) => parse_exactly(text).map_err(|error| unreadable(&error))?,
     };
     match json {
         Value::Object(mut headers) => {
@@ -41,6 +47,14 @@ pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
         Value::Null => Ok(Map::new()),
         _ => Err("headers are not a JSON object".into()),
     }
+}
+
+/// Says why the headers could not be parsed. `serde_json` has no error category for its limit on the depth.
+fn unreadable(error: &serde_json::Error) -> String {
+    if error.to_string().starts_with("recursion limit") {
+        return format!("headers are nested too deeply, at most {DEPTH_MAX} levels can be sent");
+    }
+    "headers are not readable as JSON".into()
 }
 
 pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {

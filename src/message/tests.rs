@@ -190,6 +190,22 @@ fn values_exactly_at_their_size_limits_are_accepted() {
 }
 
 #[test]
+fn the_error_for_headers_past_a_limit_names_that_limit() {
+    let nested = |levels| with_headers(&format!("{}1{}", r#"{"a":"#.repeat(levels), "}".repeat(levels)));
+    assert!(encoded(&nested(127)).is_ok());
+    for (event, limit) in [
+        (nested(128), "at most 127 levels"),
+        (Event { headers: Headers::TooLarge(9_999_999), ..event() }, "at most 1048576"),
+        (with_headers(&format!(r#"{{"a": [1{}]}}"#, ",1".repeat(VALUES_MAX))), "at most 2000"),
+        (with_headers(&format!(r#"{{"a": "{}"}}"#, "x".repeat(131_064))), "at most 131064"),
+        (with_headers(&format!(r#"{{"{}": 1}}"#, "x".repeat(256))), "over 255 bytes"),
+    ] {
+        let text = encoded(&event).unwrap_err().into_text();
+        assert!(text.contains(limit), "{text}");
+    }
+}
+
+#[test]
 fn headers_keep_their_json_types() {
     let json = r#"{"a":"x","b":1,"c":1.5,"d":true,"e":null,"f":[1],"g":{"h":"i"},"CC":["k"]}"#;
     let message = encoded(&with_headers(json)).unwrap();

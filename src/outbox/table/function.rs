@@ -20,7 +20,7 @@ pub(super) const FINGERPRINTS: [&str; 7] = [
     "712cc1fd0c40dcba", // 0012_append_ordered
     "3f46003ef94a3d5e", // 0013_append
     "2553d3fde05278ad", // 0015_append
-    "1e7acad318f68347", // 0018_append
+    "bd94d45cbab9ed58", // 0018_append
 ];
 
 /// An SQL function that `init` creates in the table's schema.

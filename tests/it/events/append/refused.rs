@@ -54,6 +54,15 @@ fn outbox_append_rejects_an_invalid_argument_and_names_it() {
         ("'t', null", "payload is null"),
         ("'t', '{}', ordering_key => repeat('x', 1025)", "ordering_key has more than 1024 bytes"),
         ("'t', '{}', headers => '[1]'", "headers is not an object"),
+        (
+            "'t', '{}', headers => (repeat('{\"a\":', 128) || 1 || repeat('}', 128))::jsonb",
+            "headers is nested more than 127 levels deep",
+        ),
+        (
+            "'t', '{}', headers => jsonb_build_object('a', repeat('x', 130000))",
+            "headers takes more than 129872 bytes in a message",
+        ),
+        ("'t', '{}', headers => '{\"a\": 1e309}'", "headers has a number beyond the range of a 64-bit float"),
         ("'t', '{}', headers => 'null'", "headers is not an object"),
         (
             "'t', '{}', headers => jsonb_build_object(repeat('x', 256), 1)",
