@@ -71,7 +71,8 @@ const KEY_WAIT_MAX: Duration = Duration::from_secs(1);
 const HELD_KEY_WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// A drain takes new claims for one poll interval, kept within these limits. Even a busy drain has to end, because an
-/// event that failed in one drain is tried again only in the next.
+/// event that failed in one drain is tried again only in the next. While a source's move waits for the drain to end,
+/// the lower limit applies.
 const DRAIN_MIN: Duration = Duration::from_secs(1);
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 
@@ -510,8 +511,12 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         let waits_for_new_connection = self.broker.needs_renewal();
         let configured_windows = self.config.window.saturating_mul(self.config.workers);
         let workers_are_busy = are_workers_busy(&self.claims, self.broker.windows() > configured_windows);
-        // Stage 1 does not poll, and its cursor ends each drain by itself.
-        let drain_time = if self.mode == DrainMode::OnRequest { DRAIN_MAX } else { self.config.interval };
+        let drain_time = match self.mode {
+            // Stage 1 does not poll, and its cursor ends each drain by itself.
+            DrainMode::OnRequest => DRAIN_MAX,
+            _ if self.limits.move_pause.is_set() => DRAIN_MIN,
+            _ => self.config.interval,
+        };
         let time_is_up = clock::since(self.began) > drain_time.clamp(DRAIN_MIN, DRAIN_MAX);
         if has_enough_claims
             || waits_for_session

@@ -1,6 +1,8 @@
 //! The limits that a caller sets on a run: a deadline and a number of events, as in `once --limit`. This file does no
 //! I/O.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use crate::clock;
@@ -15,11 +17,27 @@ pub(super) struct RunLimits {
     events: Option<u64>,
     /// The number of rows that may still be moved from sources into the outbox.
     moves: Option<u64>,
+    pub(super) move_pause: MovePause,
+}
+
+/// Says whether a move has returned with rows left in its sources. The move's thread sets this. Only the next tick
+/// resumes the move, so a drain then ends early.
+#[derive(Debug, Clone, Default)]
+pub(super) struct MovePause(Arc<AtomicBool>);
+
+impl MovePause {
+    pub(super) fn set(&self, is_paused: bool) {
+        self.0.store(is_paused, Relaxed);
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        self.0.load(Relaxed)
+    }
 }
 
 impl RunLimits {
     pub(super) fn new(deadline: Option<Instant>, events: Option<u64>) -> Self {
-        Self { deadline, events, moves: events }
+        Self { deadline, events, moves: events, ..Self::default() }
     }
 
     /// Returns whether the run has used up its time or its events.

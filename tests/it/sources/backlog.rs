@@ -162,6 +162,19 @@ mod slow {
         });
     }
 
+    /// The move takes 12 s, and so needs a second tick. The busy key keeps a drain going for longer than the deadline.
+    #[test]
+    fn a_slow_move_goes_on_while_the_events_of_a_busy_key_are_published() {
+        let mut app = App::new(&[("payload", "body || pg_sleep(0.02)")]);
+        app.sql("insert into app (key, body) select 'busy', '' from generate_series(1, 600)");
+        let proxy = app.proxy_broker();
+        proxy.delay(Direction::ToClient, Duration::from_millis(200));
+        let relay = app.start(&["--interval", "1h", "--batch-rows", "20"]);
+        app.await_true("select bool_and(sent) from app", &relay);
+        // A drain that the move had to wait for would have published 300 events.
+        assert!(app.published() < 250, "{relay}");
+    }
+
     #[test]
     fn a_source_backlog_is_moved_with_a_connection_limit_of_one() {
         let mut app = App::new(&[]);

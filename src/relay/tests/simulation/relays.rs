@@ -31,6 +31,8 @@ use crate::relay::walk::Walk;
 use crate::relay::{IDLE_WAKE_UP, Stop};
 use crate::testing::simulated::{Pause, Wish};
 
+use super::moving::ModelSource;
+
 /// The servers that all relays share.
 #[derive(Clone)]
 pub(super) struct Servers {
@@ -44,6 +46,8 @@ pub(super) type Life = Coroutine<(), Wish, ()>;
 #[derive(Clone)]
 pub(super) enum Role {
     Run,
+    /// The process runs a relay that moves the rows of this source into the outbox.
+    RunWithSource(Rc<ModelSource>),
     /// The process publishes the due events and exits, as `outboxd once` does.
     Once,
     /// The process is an application's stage 1, and gets its calls from this channel.
@@ -62,14 +66,15 @@ pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &St
         let connector = ModelledConnector { hub: servers.hub, pause: &pause, relay };
         let mut engine = Engine::on(ModelOutbox::new(wire), connector, *config);
         match role {
-            Role::Run => run(&mut engine, &stop, &pause),
+            Role::Run => run(&mut engine, None, &stop, &pause),
+            Role::RunWithSource(source) => run(&mut engine, Some(&source), &stop, &pause),
             Role::Once => once(&mut engine, &stop),
             Role::Stage1(inbox) => serve(&mut engine, inbox, &stop, &pause),
         }
     })
 }
 
-type ModelEngine<'y> = Engine<ModelOutbox<'y>, ModelledConnector<'y>>;
+pub(super) type ModelEngine<'y> = Engine<ModelOutbox<'y>, ModelledConnector<'y>>;
 
 /// Publishes the due events like `Relay::tick`.
 fn once(engine: &mut ModelEngine<'_>, stop: &Stop) {
@@ -92,11 +97,14 @@ fn serve(engine: &mut ModelEngine<'_>, inbox: Receiver<Request>, stop: &Stop, pa
 }
 
 /// Polls in a loop like `Relay::run`, but without logging or purging.
-fn run(engine: &mut ModelEngine<'_>, stop: &Stop, pause: &Pause<'_>) {
+fn run(engine: &mut ModelEngine<'_>, source: Option<&ModelSource>, stop: &Stop, pause: &Pause<'_>) {
     let mut walk = Walk::new();
     let mut next_poll = clock::now();
     while !stop.requested() {
-        let tick = engine.tick(&mut walk, DrainMode::Poll, stop);
+        let tick = match source {
+            Some(source) if !walk.is_between_polls() => source.tick(engine, &mut walk, stop, pause),
+            _ => engine.tick(&mut walk, DrainMode::Poll, stop),
+        };
         let next = engine.next_tick(&walk, &tick, &mut next_poll);
         let deferred = walk.deferred_until().filter(|at| *at < next && tick.trouble.is_none());
         let until = deferred.unwrap_or(next);

@@ -39,7 +39,7 @@ const QUICK_STEP_MAX: u64 = 6_000;
 
 /// One simulated relay process, with the time at which it runs next.
 pub(super) struct RelayProcess {
-    role: Role,
+    pub(super) role: Role,
     pub(super) life: Option<Life>,
     pub(super) stop: Stop,
     pub(super) config: Settings,
