@@ -111,7 +111,20 @@ from (
 select id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
 ordering_key, headers, exchange, routing_key, available_at, last_error, (
     coalesce(case when octet_length(payload) <= $payload_max then octet_length(payload) end, 0)::bigint
-    + coalesce(case when octet_length(headers::text) <= $headers_max then octet_length(headers::text) end, 0)::bigint
+    + case when headers is null then 0 else coalesce((
+    select bytes
+        + 640 * least(greatest(octet_length(bare) - octet_length(replace(replace(bare, '{', ''), '[', '')) - 1, 0), 2000)
+        + (least(octet_length(bare) - octet_length(replace(bare, ',', '')), 2000) ^ 2)::bigint / 4
+    from (
+        select octet_length(whole) as bytes, case
+            when octet_length(whole) - octet_length(replace(whole, ',', '')) < 256 then whole
+            else regexp_replace(whole, E'"(?:[^"\\\\]|\\\\.)*"', '', 'g')
+        end as bare
+        from (select headers::text collate "C" as whole offset 0) as stored
+        where octet_length(whole) <= $headers_max
+        offset 0
+    ) as measured
+), 0) end
 ) as bytes
 from "event_outbox"
 where (id between $first_id and $last_id and id not in (select unnest($skipped))) and status in ('WAITING', 'FAILED') and (case
@@ -154,7 +167,7 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.044978716', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.015148885', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
@@ -312,7 +325,20 @@ from (
 select id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
 ordering_key, headers, exchange, routing_key, available_at, last_error, (
     coalesce(case when octet_length(payload) <= $payload_max then octet_length(payload) end, 0)::bigint
-    + coalesce(case when octet_length(headers::text) <= $headers_max then octet_length(headers::text) end, 0)::bigint
+    + case when headers is null then 0 else coalesce((
+    select bytes
+        + 640 * least(greatest(octet_length(bare) - octet_length(replace(replace(bare, '{', ''), '[', '')) - 1, 0), 2000)
+        + (least(octet_length(bare) - octet_length(replace(bare, ',', '')), 2000) ^ 2)::bigint / 4
+    from (
+        select octet_length(whole) as bytes, case
+            when octet_length(whole) - octet_length(replace(whole, ',', '')) < 256 then whole
+            else regexp_replace(whole, E'"(?:[^"\\\\]|\\\\.)*"', '', 'g')
+        end as bare
+        from (select headers::text collate "C" as whole offset 0) as stored
+        where octet_length(whole) <= $headers_max
+        offset 0
+    ) as measured
+), 0) end
 ) as bytes
 from "event_outbox"
 where id = any(array(select id from outboxd_wanted)) and status in ('WAITING', 'FAILED') and (case
@@ -356,7 +382,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.040720785', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.009692987', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,

@@ -70,10 +70,33 @@ hashtextextended(
 )
 
 -- part: size
--- Yields how many bytes fetching a row brings into memory. The payload counts with the length of its published text.
+-- Yields how many bytes a row counts towards batch_bytes. The payload counts with the length of its published text.
 -- $payload_max int4: in bytes. A larger payload is not fetched, and counts as 0
--- $headers_max int4: in bytes. Headers with a longer text are not fetched, and count as 0
 (
     coalesce(case when octet_length({payload_text}) <= $payload_max then octet_length({payload_text}) end, 0)::bigint
-    + coalesce(case when octet_length(headers::text) <= $headers_max then octet_length(headers::text) end, 0)::bigint
+    + case when headers is null then 0 else coalesce({headers_size}, 0) end
+)
+
+-- part: headers_size
+-- Yields how many bytes a row's headers count. Beside their text, two things count, up to the limit of 2,000 values:
+-- - Each nested object or array takes up to 640 bytes once it is parsed.
+-- - The time for encoding a message grows with the square of its values, of which each but the first follows a comma.
+--   So 20 values add 90 bytes and 2,000 add 1 MB, which keeps a claim short and also covers the values' memory.
+-- $headers_max int4: in bytes. Headers with a longer text are not fetched, and yield null
+--
+-- Commas and brackets within strings are no values. Removing the strings is slow, so it is done only if the text has
+-- many commas. `offset 0` keeps the planner from computing a text again for each use.
+(
+    select bytes
+        + 640 * least(greatest(octet_length(bare) - octet_length(replace(replace(bare, '{', ''), '[', '')) - 1, 0), 2000)
+        + (least(octet_length(bare) - octet_length(replace(bare, ',', '')), 2000) ^ 2)::bigint / 4
+    from (
+        select octet_length(whole) as bytes, case
+            when octet_length(whole) - octet_length(replace(whole, ',', '')) < 256 then whole
+            else regexp_replace(whole, E'"(?:[^"\\\\]|\\\\.)*"', '', 'g')
+        end as bare
+        from (select headers::text collate "C" as whole offset 0) as stored
+        where octet_length(whole) <= $headers_max
+        offset 0
+    ) as measured
 )
