@@ -60,6 +60,16 @@ pub(super) fn should_wait_for_session<T: Store>(
     (is_committing || first_claim_took_all) && !table.has_session()
 }
 
+/// Returns whether another claim of `batch_bytes` would exceed the memory that is meant for all claims. Only events
+/// that are larger than `batch_bytes` can cause this. A committing claim counts too, because a further claim needs
+/// another session, and each session keeps the buffer of its largest row.
+///
+/// A second claim is always allowed, so that one large event cannot hold up all others.
+pub(super) fn is_memory_full<T: Store>(claims: &[OpenClaim<T>], batch_bytes: usize) -> bool {
+    let bytes: usize = claims.iter().map(|claim| claim.rows.payload_bytes).sum();
+    claims.len() > 1 && bytes > batch_bytes.saturating_mul(CLAIMS_MAX - 1)
+}
+
 /// Returns whether the open claims give the channel workers enough to do, so that a further claim would only wait.
 pub(super) fn are_workers_busy<T: Store>(claims: &[OpenClaim<T>], have_windows_grown: bool) -> bool {
     let publishes_at_full_rate = |claim: &&OpenClaim<T>| {

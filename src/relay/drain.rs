@@ -36,7 +36,7 @@ use super::Stop;
 use super::admission::{Admission, facts};
 use super::broker::{Connection, Connector};
 use super::claim_size::{ClaimSize, FIRST_ROWS};
-use super::concurrency::{CLAIMS_MAX, DrainMode, are_workers_busy, should_wait_for_session};
+use super::concurrency::{CLAIMS_MAX, DrainMode, are_workers_busy, is_memory_full, should_wait_for_session};
 use super::cursor::Cursor;
 use super::destinations::Destinations;
 use super::engine::{Engine, end_probe, receive_late_confirms};
@@ -506,7 +506,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     /// Returns the number of rows that the next claim may take, or `None` if there is no room for a claim now.
     fn rows_for_next_claim(&mut self) -> Option<usize> {
         let DrainPhase::Running { claims_max } = self.phase else { return None };
-        let has_enough_claims = self.claims.len() >= claims_max.min(self.mode.claims_max());
+        let has_enough_claims = self.claims.len() >= claims_max.min(self.mode.claims_max())
+            || is_memory_full(&self.claims, self.config.batch_bytes);
         let waits_for_session = should_wait_for_session(&self.claims, self.mode, self.table);
         let waits_for_new_connection = self.broker.needs_renewal();
         let configured_windows = self.config.window.saturating_mul(self.config.workers);

@@ -23,7 +23,7 @@ use crate::clock::{self, Timed};
 use crate::config::Settings;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
-use crate::event::{Outcome, Reason, Row, Version};
+use crate::event::{Outcome, Payload, Reason, Row, Version};
 use crate::message::Message;
 use crate::outbox::claim::{Batch, ClaimScope, Lease};
 use crate::outbox::settle::{SettleResult, confirms};
@@ -93,6 +93,8 @@ pub(super) struct ClaimedRows {
     /// after a database restore the same id may belong to another event.
     pub(super) versions: HashMap<i64, Version>,
     pub(super) locked_at: Instant,
+    /// The total size of the fetched payloads.
+    pub(super) payload_bytes: usize,
     /// The number of events that got an outcome. The claim's other rows stay as they are in the table.
     pub(super) decided: usize,
     pub(super) confirms: Vec<(i64, Receipt)>,
@@ -349,7 +351,9 @@ impl<T: Store> OpenClaim<T> {
 impl ClaimedRows {
     pub(super) fn of(batch: &Batch) -> Self {
         let versions = batch.events.iter().map(|row| (row.id, row.version())).collect();
-        Self { versions, locked_at: clock::now(), decided: 0, confirms: Vec::new() }
+        let bytes = |row: &Row| if let Payload::Stored(bytes) = &row.payload { bytes.len() } else { 0 };
+        let payload_bytes = batch.events.iter().map(bytes).sum();
+        Self { versions, locked_at: clock::now(), payload_bytes, decided: 0, confirms: Vec::new() }
     }
 
     /// Copies the confirms out of the settlements, so that a settle which fails does not lose them.

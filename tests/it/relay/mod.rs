@@ -3,5 +3,6 @@
 mod backlog;
 pub mod inflow;
 mod lifecycle;
+mod memory;
 mod slow;
 mod wakeup;

@@ -71,6 +71,16 @@ fn a_service_removes_shared_memory_only_while_its_user_is_a_dynamic_one() {
 }
 
 #[test]
+fn each_service_with_a_memory_limit_also_limits_the_arenas_of_the_allocator() {
+    for name in &UNITS[..4] {
+        let unit = fs::read_to_string(format!("packaging/{name}")).unwrap();
+        for expected in ["MemoryMax=256M", "Environment=MALLOC_ARENA_MAX=2"] {
+            assert!(unit.lines().any(|line| line == expected), "{name} lacks {expected}");
+        }
+    }
+}
+
+#[test]
 fn a_template_unit_differs_from_its_plain_unit_only_in_its_files_and_user() {
     let read = |name: &str| {
         let text = fs::read_to_string(format!("packaging/{name}")).unwrap();
