@@ -65,13 +65,14 @@ pub(crate) struct Proposal {
 /// table's columns.
 pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal> {
     let mut session = SessionOpener::default().open(database)?;
+    // The questions to the catalog share a transaction, which ends when the rows are read.
+    session.is_sharing = true;
     let pattern = name.clone();
-    let found = session.change(WHAT, move |client| source::tables(client, &pattern))?;
+    let found = session.ask(WHAT, move |client| source::tables(client, &pattern))?;
     let tables: Vec<_> = found.into_iter().filter(|table| table.exists).map(|table| table.name).collect();
     let table = tables.first().map(quoted_table);
-    let mut columns: Vec<_> = session.change(WHAT, |client| {
-        client.rows(sql::adopt::COLUMNS, values![table])?.iter().map(column).collect()
-    })?;
+    let mut columns: Vec<_> = session
+        .ask(WHAT, |client| client.rows(sql::adopt::COLUMNS, values![table])?.iter().map(column).collect())?;
     let first = match tables.first() {
         Some(first) if !columns.is_empty() => first,
         _ => return Err(not_found(&mut session, name)?),
@@ -109,7 +110,7 @@ fn unused_name(session: &mut DatabaseSession, source: &TableName, outbox: &Table
     }
 
     let mut name = TableName { schema: outbox.schema.clone(), name: format!("{stem}_events") };
-    session.change(WHAT, move |client| {
+    session.ask(WHAT, move |client| {
         let mut number = 1;
         while source::tables(client, &name)?.iter().any(|table| table.exists) {
             number += 1;

@@ -9,6 +9,7 @@ use super::column::{Coverage, JSON, SourceColumn, TIMES, is_code, joined};
 use super::roles::Roles;
 use crate::config::TableName;
 use crate::error::Result;
+use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::sql::{self, ClientExt, Values, bigint, quoted_table, render, values};
 use crate::outbox::table::QueryResult;
@@ -204,9 +205,11 @@ impl Reader {
         // The timeout is at least 1 ms, because PostgreSQL takes 0 to mean no timeout.
         let milliseconds = self.deadline.saturating_duration_since(Instant::now()).as_millis().max(1);
         let limits = render(sql::adopt::LIMITS, &[("milliseconds", &milliseconds.to_string())]);
-        self.session.change(what, move |client| {
-            client.batch_execute(&limits)?;
-            client.rows(&statement, parameters)?.iter().map(read).collect()
+        let name = what.to_owned();
+        self.session.on_connection(what, move |connection| {
+            let rows = connection
+                .change(&limits, |client| client.rows(&statement, parameters)?.iter().map(read).collect());
+            rows.map_err(|error| failure(&name, &error))
         })
     }
 }
