@@ -198,6 +198,7 @@ set local enable_mergejoin = off
 -- $name text: the table's name without its schema
 select
     nspname::text as schema,
+    coalesce(class.oid, 0) as oid,
     class.oid is not null as is_there,
     coalesce(row_security_active(class.oid), false) as has_row_security
 from pg_namespace
@@ -230,22 +231,43 @@ select exists (select from outboxd_pending)
 -- name: releasing_locks
 -- Runs {statement}, and then releases the locks that it has taken. The locks of many tables, partitions and indexes together
 -- could fill the server's lock table, and fail the application's transactions.
-savepoint outboxd_has_pending;
+-- The statement's settings and notifications are undone too. Unlike a ROLLBACK, this does not count in the statistics.
+savepoint outboxd_question;
 {statement};
-rollback to savepoint outboxd_has_pending;
-release savepoint outboxd_has_pending
+rollback to savepoint outboxd_question;
+release savepoint outboxd_question
+
+-- part: partition_tree
+-- Yields an array with the oid {column}, and the oids of that table's partitions. Unlike pg_partition_tree, it locks none.
+array(
+    with recursive tree (member) as (
+        select {column}
+        union all
+        select inhrelid
+        from tree
+        cross join lateral (select inhrelid from pg_inherits where inhparent = member offset 0) as children
+        where (select relkind from pg_class where oid = member) = 'p'
+    )
+    select member from tree
+)
 
 -- name: describe
--- Reads what the other statements need to know about the source and the outbox. Each column is a field of
--- `TableFacts`, or the value of the placeholder with its name.
+-- Returns the `description` of one table.
 -- $source text: the source's quoted name
--- $outbox text: the outbox's quoted name
 -- $pending text: the source's setting pending
+select description.*
+from (select $source::regclass::oid as source_oid, $pending as pending) as given
+cross join lateral ({description}) as description
+
+-- part: description
+-- Reads what the other statements need to know about the outbox, and about the source in the row `given`. Each column is
+-- a field of `TableFacts`, or the value of the placeholder with its name. Locks: none.
+-- $outbox text: the outbox's quoted name
 -- $has_ids bool: whether the source gives event ids
 select
     source.oid::text as source_oid,
     -- This seed makes the default event ids differ between servers, databases and sources.
-    quote_literal(concat_ws(' ', (pg_control_system()).system_identifier, current_database(), $pending)) as id_seed,
+    quote_literal(concat_ws(' ', (pg_control_system()).system_identifier, current_database(), given.pending)) as id_seed,
     -- This is true if the single statement `move_rows` can move a batch. That statement cannot write to a table with
     -- rules. If the source gives event ids, it also needs a unique index on the outbox's event_id to detect duplicates.
     (
@@ -263,13 +285,14 @@ select
     format_type(event_type.atttypid, -1) as event_type_type,
     least(nullif(event_id.atttypmod, -1) - 4, 255)::text as event_id_max,
     source.relhastriggers or source.relhassubclass as may_have_triggers,
+    source.relhassubclass as may_have_children,
     source.relkind = 'p' as is_partitioned,
     has_any_column_privilege(source.oid, 'update') as may_update,
     -- A view or a foreign table has no index of its own, and a partitioned table may have them only on its partitions.
     (
         outbox.relkind not in ('r', 'p')
         or exists (select from pg_index where indrelid = outbox.oid)
-        or exists (select from pg_partition_tree(outbox.oid) join pg_index on indrelid = relid)
+        or exists (select from pg_index where indrelid = any ({partition_tree outbox.oid}))
     ) as outbox_has_index,
     getdatabaseencoding() not in ('UTF8', 'SQL_ASCII') as recodes_text,
     coalesce(timestamp_columns, array[]::text[]) as timestamp_columns,
@@ -293,7 +316,7 @@ cross join lateral (
         offset 0
     ) as typed
 ) as by_type
-where source.oid = $source::regclass and source.oid <> $outbox::regclass and source.relkind in ('r', 'p')
+where source.oid = given.source_oid and source.oid <> $outbox::regclass and source.relkind in ('r', 'p')
 
 -- name: types
 -- Returns the types that the operator's expressions yield, and reads no row. COALESCE turns a domain into its base type.

@@ -1,17 +1,32 @@
 -- These statements examine a source without moving any row. They serve `status`, the metrics, `check` and a dry run.
 -- The placeholders and parts are those of source.sql.
 
--- name: written_at
--- Returns the column that gives a row's age if the source has no setting created_at, or the word null. Columns that look
+-- name: describe_each
+-- Returns the `description` of each given table, with the values of {written_at} and {times}. Locks: none.
+-- The OFFSET makes the server look each table up by itself, so that it never reads a whole catalog.
+-- $oids oid[]
+-- $sources text[]: the quoted names. The statement fails if the role may not use the schema of one
+-- $pendings text[]: the setting pending of each table
+-- $orders text[]: the setting order_by of each table
+select table_oid, description.*, {written_at_column} as written_at, {time_columns} as times
+from (
+    select table_oid, name::regclass::oid as source_oid, pending, order_by
+    from unnest($oids, $sources, $pendings, $orders) as listed (table_oid, name, pending, order_by)
+    offset 0
+) as given
+cross join lateral ({description} offset 0) as description
+
+-- part: written_at_column
+-- Yields the column that gives a row's age if the source has no setting created_at, or the word null. Columns that look
 -- like deadlines are avoided, because a time in the future would make every backlog look new.
--- $source text: the source's quoted name
--- $order_by text: the source's setting order_by
-select coalesce(
+coalesce(
     (
         select quote_ident(attname)
         from pg_attribute
-        cross join lateral (select lower(attname) = any (regexp_split_to_array(lower($order_by), '[",[:space:]]'))) as it (orders)
-        where attrelid = $source::regclass
+        cross join lateral (
+            select lower(attname) = any (regexp_split_to_array(lower(given.order_by), '[",[:space:]]'))
+        ) as it (orders)
+        where attrelid = given.source_oid
             and atttypid in ('timestamptz'::regtype, 'timestamp'::regtype)
             and (orders or attnotnull and attname !~* 'expir|until|deadline' or attname ~* 'creat|occur|insert')
         order by orders desc, attname ~* 'creat|occur|insert' desc, attnum
@@ -20,9 +35,22 @@ select coalesce(
     'null'
 )
 
+-- part: time_columns
+-- Yields an expression for an array of all times in a row. A timestamp without time zone is read both in the session's
+-- zone and as UTC, which many frameworks write whatever zone the server has.
+(
+    select format('array[%s]::timestamptz[]', string_agg(
+        quote_ident(attname) || case atttypid when 'timestamp'::regtype then format(', %I at time zone %L', attname, 'UTC') else '' end,
+        ', '
+    ))
+    from pg_attribute
+    where attrelid = given.source_oid
+        and atttypid in ('timestamptz'::regtype, 'timestamp'::regtype)
+        and has_column_privilege(attrelid, attnum, 'select')
+)
+
 -- name: count
--- Returns the number of pending rows, and the age of the oldest one in seconds. {written_at} is the result of the
--- statement `written_at`.
+-- Returns the number of pending rows, and the age of the oldest one in seconds.
 -- $unlistable text[]: the row versions that `is_pending` skips. They count as pending
 select pending + cardinality($unlistable) as pending, {age oldest} as oldest
 from (
@@ -32,19 +60,6 @@ from (
     from {source}
     where {is_pending}
 ) as counted
-
--- name: times
--- Returns an expression for an array of all times in a row. A timestamp without time zone is read both in the session's
--- zone and as UTC, which many frameworks write whatever zone the server has.
--- $source text: the source's quoted name
-select format('array[%s]::timestamptz[]', string_agg(
-    quote_ident(attname) || case atttypid when 'timestamp'::regtype then format(', %I at time zone %L', attname, 'UTC') else '' end,
-    ', '
-))
-from pg_attribute
-where attrelid = $source::regclass
-    and atttypid in ('timestamptz'::regtype, 'timestamp'::regtype)
-    and has_column_privilege(attrelid, attnum, 'select')
 
 -- name: late
 -- Counts the rows, among the first pending ones, that were pending already $late_after seconds ago. The result is null if
@@ -73,32 +88,39 @@ from (
 ) as first_rows
 
 -- name: grants
--- Returns the GRANT statements that the role lacks for moving rows. UPDATE on any column counts here, because planning
--- `done` later shows whether the right columns are granted.
--- $source text: the source's quoted name
+-- Returns the GRANT statements that the role lacks for moving rows, for each given table that needs any. UPDATE on any
+-- column counts here, because planning `done` later shows whether the right columns are granted. Locks: none.
+-- $oids oid[]
+-- $sources text[]: the quoted names
+-- $schemas text[]: the schema of each table
 -- $outbox text: the outbox's quoted name
--- $schema text: the source's schema
 -- $deletes bool: whether `done` deletes; locking a row needs UPDATE even then
 -- $has_ids bool: whether the source gives event ids, so that an event may have to be replaced
-select array_agg(format('grant %s on %s to %I', privileges, object, current_user) order by place)
-from (
-    select place, object, string_agg(privilege, ', ') as privileges
-    from (select {oid_of $source} as source, {oid_of $outbox} as outbox offset 0) as tables
-    cross join lateral (
-        values
-            (1, format('schema %I', $schema), 'usage', has_schema_privilege($schema, 'usage')),
-            (2, $source, 'select', has_table_privilege(source, 'select')),
-            (2, $source, 'update', has_any_column_privilege(source, 'update')),
-            (2, $source, 'delete', not $deletes or has_table_privilege(source, 'delete')),
-            (3, $outbox, 'insert', has_any_column_privilege(outbox, 'insert')),
-            (3, $outbox, 'delete', not $has_ids or has_table_privilege(outbox, 'delete'))
-        union all
-        select 4, 'sequence ' || seqrelid::regclass, 'usage', has_sequence_privilege(seqrelid, 'usage, update')
-        {from_id_sequence outbox} and attidentity = ''
-    ) as needed (place, object, privilege, is_held)
-    where not is_held
-    group by place, object
-) as missing
+with ours as materialized (select {oid_of $outbox} as outbox)
+select table_oid, grants
+from ours
+cross join unnest($oids, $sources, $schemas) as given (table_oid, name, schema)
+cross join lateral (
+    select array_agg(format('grant %s on %s to %I', privileges, object, current_user) order by place) as grants
+    from (
+        select place, object, string_agg(privilege, ', ') as privileges
+        from (
+            values
+                (1, format('schema %I', given.schema), 'usage', has_schema_privilege(given.schema, 'usage')),
+                (2, given.name, 'select', has_table_privilege(table_oid, 'select')),
+                (2, given.name, 'update', has_any_column_privilege(table_oid, 'update')),
+                (2, given.name, 'delete', not $deletes or has_table_privilege(table_oid, 'delete')),
+                (3, $outbox, 'insert', has_any_column_privilege(outbox, 'insert')),
+                (3, $outbox, 'delete', not $has_ids or has_table_privilege(outbox, 'delete'))
+            union all
+            select 4, 'sequence ' || seqrelid::regclass, 'usage', has_sequence_privilege(seqrelid, 'usage, update')
+            {from_id_sequence outbox} and attidentity = ''
+        ) as needed (place, object, privilege, is_held)
+        where not is_held
+        group by place, object
+    ) as missing
+) as of_table
+where grants is not null
 
 -- name: condition_plan
 -- Returns the plan for finding the rows that match a condition. If `source::by_ctid` has run first, the plan has a
@@ -136,12 +158,18 @@ join pg_namespace on pg_namespace.oid = relnamespace
 -- Lists the first column and the predicate of the given tables' B-tree indexes. Each such pair comes with the tables that
 -- have it.
 -- $tables text[]: quoted names
+-- $schemas text[]: the schema of each table
+-- $names text[]: the name of each table, without its schema
 select
     pg_get_indexdef(indexrelid, 1, false) as first_column,
     coalesce(pg_get_expr(indpred, indrelid), 'true') as predicate,
-    array_agg(given.name) as tables
-from unnest($tables) as given (name)
-join pg_index on indrelid = {oid_of given.name} and indisvalid
+    array_agg(given.quoted) as tables
+from unnest($tables, $schemas, $names) as given (quoted, schema, name)
+join pg_index on indisvalid and indrelid = (
+    select oid
+    from pg_class
+    where relname = given.name::name and relnamespace = (select oid from pg_namespace where nspname = given.schema::name)
+)
 join pg_class on pg_class.oid = indexrelid and relam = (select oid from pg_am where amname = 'btree')
 group by 1, 2
 
@@ -154,12 +182,17 @@ explain (verbose, format json) select {expression} from {source} where false
 create index {concurrently}on {source} ({index_columns}){index_predicate}
 
 -- name: describe_done
--- Reads from the catalog what the statement `after_done` needs to simulate the operator's `done`. Each result column
--- except the first fills that statement's placeholder of the same name.
--- $source text: the source's quoted name
--- $columns text[]: the columns that `done` assigns to
--- $expressions text[]: the expression that `done` assigns to each of these columns
--- $pending text: the source's setting pending
+-- Returns the `done_description` of each given table. Locks: none that outlast the statement.
+-- $oids oid[]
+-- $assignments text[]: for each table a JSON object, with the expression that `done` assigns to each column
+-- $pendings text[]: the setting pending of each table
+select table_oid, description.*
+from unnest($oids, $assignments, $pendings) as given (table_oid, assignments, pending)
+cross join lateral ({done_description}) as description
+
+-- part: done_description
+-- Reads from the catalog what the statement `after_done` needs to simulate the operator's `done` on the table in the row
+-- `given`. Each result column except the first fills that statement's placeholder of the same name.
 with columns as (
     select
         attnum, attname, attnotnull, attgenerated, expression,
@@ -167,19 +200,19 @@ with columns as (
         coalesce(pg_get_expr(adbin, adrelid), 'null') as definition
     from pg_attribute
     left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
-    left join unnest($columns, $expressions) as assigned (name, expression) on name::name = attname
-    where attrelid = $source::regclass and attnum > 0 and not attisdropped
+    left join json_each_text(given.assignments::json) as assigned (name, expression) on name::name = attname
+    where attrelid = table_oid and attnum > 0 and not attisdropped
 ), triggers as (
     -- The bits of tgtype stand for FOR EACH ROW, BEFORE and UPDATE.
     select lower(pg_get_triggerdef(pg_trigger.oid) || prosrc) as definition
     from pg_trigger
     join pg_proc on pg_proc.oid = tgfoid
-    where tgrelid in (select $source::regclass union select relid from pg_partition_tree($source::regclass))
+    where tgrelid = any ({partition_tree table_oid})
         and tgtype & 19 = 19 and tgenabled <> 'D'
 ), constraints (is_violated, name) as (
     select format('(%s) is false', pg_get_expr(conbin, conrelid)), format('the check constraint %I', conname)
     from pg_constraint
-    where conrelid = $source::regclass and contype = 'c'
+    where conrelid = table_oid and contype = 'c'
     union all
     select format('num_nulls(%I) = 1', attname), format('the not-null constraint of column %I', attname)
     from columns
@@ -191,9 +224,9 @@ select
     exists (
         select
         from triggers, columns
-        where strpos(lower($pending), lower(attname)) > 0 and strpos(triggers.definition, lower(attname)) > 0
+        where strpos(lower(given.pending), lower(attname)) > 0 and strpos(triggers.definition, lower(attname)) > 0
     ) as depends_on_trigger,
-    (select quote_ident(relname) from pg_class where oid = $source::regclass) as own_name,
+    (select quote_ident(relname) from pg_class where oid = table_oid) as own_name,
     string_agg(quote_ident(attname), ', ') filter (where expression is not null) as assigned_columns,
     string_agg(
         case

@@ -12,7 +12,7 @@ use crate::event::{Event, Reason};
 use crate::message::Message;
 use crate::outbox::Outbox;
 use crate::outbox::inspect::EventKind;
-use crate::source::{self, Counting, Scheduled, Survey, grouped};
+use crate::source::{self, Checked, Counting, Survey, grouped};
 
 /// `check` builds the messages of at most this many pending rows.
 const ROUTED_MAX: usize = 100;
@@ -37,7 +37,9 @@ pub(crate) fn survey(outbox: &mut Outbox, counting: Counting) -> Result<Vec<Surv
 pub(super) fn check(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Vec<Finding>> {
     let mut outbox = Outbox::with(settings);
     let mut unsendable = BTreeMap::new();
-    source::preview(&mut outbox, &settings.sources, ROUTED_MAX, Scheduled::Included, |table, mut row| {
+    let late_after = alerts::usually_late_after(settings);
+    let counting = Counting::PendingAndLate(late_after);
+    let checked = source::check(&mut outbox, &settings.sources, counting, ROUTED_MAX, |table, mut row| {
         let payload = row.take_payload();
         let will_expire = row.event.expires_in == Some(Duration::ZERO) || row.event.over_max_age;
         if let Err(refusal) = Message::of(&row, payload, &settings.routing) {
@@ -61,14 +63,12 @@ pub(super) fn check(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<V
         }
     })?;
 
-    let late_after = alerts::usually_late_after(settings);
     let mut findings = Vec::new();
-    let surveys = source::check(&mut outbox, &settings.sources, Counting::PendingAndLate(late_after))?;
-    for (source, survey) in settings.sources.iter().zip(surveys) {
+    for Checked { survey, of_newest_rows } in checked {
         if survey.error().is_none() {
             findings.extend(pending_rows(&survey));
-            findings.extend(source::unsendable(&mut outbox, source)?);
         }
+        findings.extend(of_newest_rows);
         findings.extend(grouped(&survey.findings));
         // An alert is only a warning here, because it does not show that the set-up is wrong.
         let late = alerts::of_late_rows(&survey, late_after, &settings.database.table);

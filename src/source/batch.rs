@@ -6,8 +6,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use postgres::Client;
 use postgres::error::SqlState;
+use postgres::{Client, SimpleQueryRow};
 use serde_json::json;
 
 use super::describe::DescribedTable;
@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::error::remedy::Remedy;
 use crate::event::last_error::RESENT;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{ClientExt, Step, columns, source, values};
+use crate::outbox::sql::{ClientExt, Prepared, Step, source, values};
 use crate::outbox::table::{init_command, widen_event_id};
 use crate::shell;
 use crate::text::{is_hidden, quote_literal};
@@ -59,8 +59,6 @@ pub(super) struct SourceBatch {
     /// At most this many of the rows are moved.
     pub(super) rows_max: usize,
 }
-
-columns!(Examined: state, event_id);
 
 impl SourceBatch {
     /// Returns whether [`SourceBatch::move_in_one_statement`] may be tried.
@@ -107,7 +105,8 @@ impl SourceBatch {
             return Err(Fault::OtherRelay);
         }
 
-        let outcomes = self.examine(client, table, row_lock(table))?;
+        let examine = Step::Text(self.examine_sql(table, row_lock(table)));
+        let outcomes = self.outcomes(&Prepared::default().run_together(client, [examine])?, table)?;
         let mut rows = Vec::new();
         let mut sent_before = Vec::new();
         for ((row, _), outcome) in self.rows.iter().zip(&outcomes) {
@@ -139,27 +138,31 @@ impl SourceBatch {
         Ok(outcomes)
     }
 
-    /// Decides the outcome of each row, without writing anything.
+    /// Decides the outcome of each row, without locking or writing anything.
     pub(super) fn examine(
         &self,
-        client: &mut Client,
+        pooled: &mut PooledSession,
         table: &SourceTable,
-        lock: &str,
     ) -> SourceResult<Vec<RowOutcome>> {
-        let versions = self.versions(self.rows.len());
-        let statement = table.sql_with(source::EXAMINE, &[("row_lock", lock), ("batch", &versions)]);
-        let examined = client.rows(&statement, values![])?;
-        let Some(at) = examined.first().map(Examined::of) else { return Ok(Vec::new()) };
+        let examined = table.ask_with(pooled, &[source::BY_CTID], &self.examine_sql(table, ""))?;
+        self.outcomes(&examined, table)
+    }
 
+    fn examine_sql(&self, table: &SourceTable, lock: &str) -> String {
+        table.sql_with(source::EXAMINE, &[("row_lock", lock), ("batch", &self.versions(self.rows.len()))])
+    }
+
+    /// Converts the result of the statement `examine`.
+    fn outcomes(&self, examined: &[SimpleQueryRow], table: &SourceTable) -> SourceResult<Vec<RowOutcome>> {
         let mut outcomes = Vec::new();
         let mut held_keys = HashSet::new();
         let mut event_ids = HashSet::new();
-        for ((row, beforehand), found) in self.rows.iter().zip(&examined) {
-            let event_id = found.try_get::<_, Option<&str>>(at.event_id)?.unwrap_or_default();
+        for ((row, beforehand), found) in self.rows.iter().zip(examined) {
+            let event_id = found.try_get("event_id")?.unwrap_or_default();
             let outcome = match beforehand {
                 _ if row.key.is_some_and(|key| held_keys.contains(&key)) => RowOutcome::Held,
                 Some(outcome) => outcome.clone(),
-                None => outcome(found.try_get(at.state)?, event_id, table),
+                None => outcome(found.try_get("state")?, event_id, table),
             };
             if !outcome.is_moved() {
                 held_keys.extend(row.key);

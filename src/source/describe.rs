@@ -13,9 +13,9 @@ use super::zone::Zoneless;
 use crate::config::{Source, TableName};
 use crate::outbox::connect::failure::outdated;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Prepared, Values, from_row, source, values};
+use crate::outbox::sql::{Prepared, Values, from_row, source, values, with_parts};
 
-/// The catalog query `describe` returns a piece of SQL in each of these columns. Each piece replaces the placeholder of
+/// The SQL part `description` returns a piece of SQL in each of these columns. Each piece replaces the placeholder of
 /// the same name in the statements of `sql/source.sql`.
 const PLACEHOLDERS: [&str; 5] = ["source_oid", "id_seed", "payload_type", "event_type_type", "event_id_max"];
 
@@ -33,6 +33,8 @@ pub(super) struct TableFacts {
     pub(super) allows_one_statement: bool,
     /// This is true if the table has triggers or foreign keys, or has partitions or children, which may have their own.
     pub(super) may_have_triggers: bool,
+    /// This is true if the table has had partitions, or tables that inherit from it.
+    pub(super) may_have_children: bool,
     pub(super) is_partitioned: bool,
     /// This is false for a role that may only read the table.
     pub(super) may_update: bool,
@@ -55,23 +57,37 @@ impl Deref for DescribedTable {
 }
 
 pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> SourceResult<DescribedTable> {
-    let unusable =
-        |what| Fault::Table(problem(what, "check `table` in the [[source]]; the name is case-sensitive"));
-    if !table.found.exists {
-        return Err(unusable("the table does not exist"));
-    }
-
-    let mut table = table.clone();
-    transaction::run(pooled, Access::Scan, move |client, prepared| {
+    let mut row = None;
+    if table.found.exists {
         let values =
             values![pending = table.expression("pending"), has_ids = table.source.get("event_id").is_some()];
-        let row = look_up(client, prepared, source::DESCRIBE, values.or(&table.names()))?.pop();
+        let values = values.or(&table.names());
+        row = transaction::ask(pooled, &table.found.name, Access::Scan, |client, prepared| {
+            Ok(look_up(client, prepared, &with_parts(source::DESCRIBE), values)?.pop())
+        })?;
+    }
+    DescribedTable::of(pooled, table, row.as_ref(), &[])
+}
+
+impl DescribedTable {
+    /// Reads a table's `row` of the SQL part `description`. The columns `extra` fill further placeholders.
+    pub(super) fn of(
+        pooled: &mut PooledSession,
+        table: &SourceTable,
+        row: Option<&postgres::Row>,
+        extra: &[&'static str],
+    ) -> SourceResult<Self> {
         let Some(row) = row else {
-            return Err(unusable("a source cannot be a view, a foreign table or the relay's own outbox"));
+            let what = if table.found.exists {
+                "a source cannot be a view, a foreign table or the relay's own outbox"
+            } else {
+                "the table does not exist"
+            };
+            return Err(Fault::Table(problem(
+                what,
+                "check `table` in the [[source]]; the name is case-sensitive",
+            )));
         };
-        if table.source.deletes() {
-            refuse_cascade(client, prepared, &table)?;
-        }
 
         let zoneless_columns = Zoneless {
             timestamps: row.try_get("timestamp_columns")?,
@@ -79,16 +95,25 @@ pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Sourc
             texts: row.try_get("text_columns")?,
         };
         let facts = from_row!(row => TableFacts {
-            allows_one_statement, may_have_triggers, is_partitioned, may_update, outbox_takes_bytes,
-            outbox_has_index, recodes_text, session_zone; zoneless_columns
+            allows_one_statement, may_have_triggers, may_have_children, is_partitioned, may_update,
+            outbox_takes_bytes, outbox_has_index, recodes_text, session_zone; zoneless_columns
         });
-        for name in PLACEHOLDERS {
+        // A delete cascades through a trigger, either of the table or of one of its children.
+        if table.source.deletes() && facts.may_have_triggers {
+            let owned = table.clone();
+            transaction::ask(pooled, &table.found.name, Access::Scan, move |client, prepared| {
+                refuse_cascade(client, prepared, &owned)
+            })?;
+        }
+
+        let mut table = table.clone();
+        for &name in PLACEHOLDERS.iter().chain(extra) {
             table.fill_in(name, row.try_get(name)?);
         }
         table.fill_in("may_have_triggers", facts.may_have_triggers.to_string());
         table.fill_in("outbox_takes_bytes", facts.outbox_takes_bytes.to_string());
-        Ok(DescribedTable { table, facts })
-    })
+        Ok(Self { table, facts })
+    }
 }
 
 /// Runs a query on the catalog that each turn repeats, and that is therefore prepared.

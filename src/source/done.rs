@@ -2,76 +2,100 @@
 //! no row and runs no trigger, so it works for a read-only role and on a standby. It cannot predict triggers or
 //! policies.
 
-use postgres::Client;
+use serde_json::{Map, Value};
 
 use super::fault::{Fault, SourceResult, problem};
 use super::held::PendingRow;
+use super::listed::{Answers, ListedTable, expressions};
 use super::table::SourceTable;
 use super::tokens::{Token, joined, split, tokens, unwrapped};
 use super::transaction::Access;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{ClientExt, survey, values};
+use crate::outbox::sql::{inspect, survey, values};
 
 const FIX_DONE: &str = "fix `done` in the [[source]]; a row on which it fails is never sent";
 
-/// Returns why `done` would not work on some of `rows`.
-/// Returns `None` if `done` would work, or if no prediction is possible.
-pub(super) fn predict_failure(
-    pooled: &mut PooledSession,
-    table: &SourceTable,
-    rows: &[PendingRow],
-) -> SourceResult<Option<Error>> {
-    if rows.is_empty() {
-        return Ok(None);
-    }
-    let Some(assignments) = assignments(&table.expression("done")) else { return Ok(None) };
+/// Makes the server plan `done`, which fails if its SQL is wrong or if the role may not run it.
+pub(super) fn plan(pooled: &mut PooledSession, table: &SourceTable) -> SourceResult<()> {
+    let sql = table.sql_with(inspect::EXPLAIN, &[("statement", &table.done())]);
+    table.ask(pooled, Access::Scan, sql, values![rows = Vec::<String>::new()])?;
+    Ok(())
+}
 
-    let versions = rows.iter().map(|row| row.version.clone()).collect();
-    let predicted = table
-        .transact(pooled, Access::Read, move |client, table| predict(client, table, assignments, versions));
-    match predicted {
-        Err(Fault::SomeRow(error)) => {
-            Ok(Some(error.after("`done` fails on a pending row").with_remedy(FIX_DONE)))
+/// Has the catalog's facts for predicting `done` on each table of a source that has pending rows.
+pub(super) struct Predictor(Answers);
+
+impl Predictor {
+    pub(super) fn ask(pooled: &mut PooledSession, tables: &[ListedTable]) -> Result<Self> {
+        let busy = tables.iter().filter(|listed| !listed.is_idle).map(|listed| &listed.table);
+        let predictable = busy.filter(|table| assignments_json(table).is_some());
+        let answers = Answers::ask(pooled, predictable, survey::DESCRIBE_DONE, |_, tables| {
+            let assignments: Vec<_> = tables.iter().map(|table| assignments_json(table)).collect();
+            values![assignments, pendings = expressions(tables, "pending")]
+        });
+        answers.map(Self)
+    }
+
+    /// Returns why `done` would not work on some of `rows`.
+    /// Returns `None` if `done` would work, or if no prediction is possible.
+    pub(super) fn failure(
+        &mut self,
+        pooled: &mut PooledSession,
+        table: &SourceTable,
+        rows: &[PendingRow],
+    ) -> SourceResult<Option<Error>> {
+        if rows.is_empty() {
+            return Ok(None);
         }
-        // The prediction failed, but the real update may still work. For example, `done` may call a function that
-        // writes, which this read-only query is not allowed to do.
-        Err(Fault::Table(_)) => Ok(None),
-        predicted => predicted,
+        match self.predict(pooled, table, rows) {
+            Err(Fault::SomeRow(error)) => {
+                Ok(Some(error.after("`done` fails on a pending row").with_remedy(FIX_DONE)))
+            }
+            // The prediction failed, but the real update may still work. For example, `done` may call a function that
+            // writes, which this read-only query is not allowed to do.
+            Err(Fault::Table(_)) => Ok(None),
+            predicted => predicted,
+        }
+    }
+
+    fn predict(
+        &mut self,
+        pooled: &mut PooledSession,
+        table: &SourceTable,
+        rows: &[PendingRow],
+    ) -> SourceResult<Option<Error>> {
+        let Some(described) = self.0.take(table)? else { return Ok(None) };
+        if described.try_get("depends_on_trigger")? {
+            return Ok(None);
+        }
+
+        let mut parts = Vec::new();
+        for name in ["own_name", "assigned_columns", "with_assigned", "with_generated", "violated"] {
+            parts.push((name, described.try_get::<_, Option<&str>>(name)?.unwrap_or("null")));
+        }
+        // This statement has to be undone, because `done` may call a function that runs NOTIFY, and even a read-only
+        // transaction would deliver that notification at its commit.
+        let statement = table.sql_with(survey::AFTER_DONE, &parts);
+        let Some(after) = table.ask_about_rows(pooled, &statement, rows)? else { return Ok(None) };
+
+        if let Some(constraint) = after.try_get("violated")? {
+            return Ok(Some(problem(format!("`done` violates {constraint}"), FIX_DONE)));
+        }
+        if after.try_get("stays_pending")? == Some("t") {
+            let remedy =
+                "change `done` so that it makes `pending` false; until then, these rows are not sent";
+            return Ok(Some(problem("`done` leaves rows pending", remedy)));
+        }
+        Ok(None)
     }
 }
 
-fn predict(
-    client: &mut Client,
-    table: &SourceTable,
-    assignments: Vec<(String, String)>,
-    rows: Vec<String>,
-) -> SourceResult<Option<Error>> {
-    let (columns, expressions): (Vec<_>, Vec<_>) = assignments.into_iter().unzip();
-    let values = values![columns, expressions, pending = table.expression("pending")];
-    let described = client.row(survey::DESCRIBE_DONE, values.or(&table.names()))?;
-    if described.try_get("depends_on_trigger")? {
-        return Ok(None);
-    }
-
-    let mut parts = Vec::new();
-    for name in ["own_name", "assigned_columns", "with_assigned", "with_generated", "violated"] {
-        parts.push((name, described.try_get::<_, Option<&str>>(name)?.unwrap_or("null")));
-    }
-    client.batch_execute("savepoint prediction")?;
-    let after = client.row(&table.sql_with(survey::AFTER_DONE, &parts), values![rows])?;
-    // Roll back, because `done` may call a function that runs NOTIFY, and even a read-only transaction would deliver
-    // that notification at its commit. Rolling back to a savepoint does not count as a rollback in the statistics.
-    client.batch_execute("rollback to savepoint prediction")?;
-
-    if let Some(constraint) = after.try_get::<_, Option<&str>>("violated")? {
-        return Ok(Some(problem(format!("`done` violates {constraint}"), FIX_DONE)));
-    }
-    if after.try_get("stays_pending")? {
-        let remedy = "change `done` so that it makes `pending` false; until then, these rows are not sent";
-        return Ok(Some(problem("`done` leaves rows pending", remedy)));
-    }
-    Ok(None)
+/// Returns the [`assignments`] of a table as a JSON object.
+fn assignments_json(table: &SourceTable) -> Option<String> {
+    let pairs = assignments(&table.expression("done"))?.into_iter();
+    let object: Map<_, _> = pairs.map(|(column, sql)| (column, Value::String(sql))).collect();
+    Some(Value::Object(object).to_string())
 }
 
 /// Returns each column that `done` assigns, with the SQL of its new value. Returns `None` for `delete`, for an

@@ -12,6 +12,7 @@ use crate::outbox::connect::words::{is_inside, words};
 /// The result of a transaction on a source.
 pub(super) type SourceResult<T> = Result<T, Fault>;
 
+#[derive(Clone)]
 pub(super) enum Fault {
     /// These row versions cannot be moved, each for the given reason.
     Rows(Vec<(String, Error)>),

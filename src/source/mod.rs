@@ -45,15 +45,16 @@
 //!   drain has no room, and `busy_keys` lets it go past the ordering keys that use up that room.
 //! - **Errors.** `fault` says whether a row, the table or the session is to blame, and `expressions` which key of the
 //!   `[[source]]`. `group` joins the findings that many tenants have alike.
-//! - **Without moving.** `survey` serves `status`, `check` and a dry run, with the help of `done`, `due`, `grants`,
-//!   `index` and `tokens`. `newest` builds the events of rows that were sent. `adopt` proposes a `[[source]]` for a
-//!   table.
+//! - **Without moving.** `survey` serves `status` and a dry run, and `check` adds to it with the help of `due`, `grants`,
+//!   `index` and `tokens`. Both get their tables from `listed`, and a prediction from `done`. `newest` builds the events
+//!   of rows that were sent. `adopt` proposes a `[[source]]` for a table.
 
 #[cfg(feature = "cli")]
 pub(crate) mod adopt;
 mod batch;
 mod batch_size;
 mod busy_keys;
+mod check;
 mod describe;
 mod done;
 mod due;
@@ -65,6 +66,7 @@ mod grants;
 mod group;
 mod held;
 mod index;
+mod listed;
 mod mover;
 mod newest;
 mod refusals;
@@ -76,11 +78,12 @@ mod transaction;
 mod turn;
 mod zone;
 
+pub(crate) use check::{Checked, check};
 pub(crate) use flow::{Flow, UnsettledCount};
 pub(crate) use grants::missing_grants;
 pub(crate) use group::{TableFinding, grouped};
 pub(crate) use mover::Mover;
-pub(crate) use newest::{NewestEvent, sample, unsendable};
-pub(crate) use survey::{Counting, Scheduled, Survey, check, preview, survey};
+pub(crate) use newest::{NewestEvent, sample};
+pub(crate) use survey::{Counting, Scheduled, Survey, preview, survey};
 pub(crate) use table::tables;
 pub(crate) use turn::Moved;

@@ -292,7 +292,12 @@ impl TableMemory {
         moved: &mut Moved,
         between_batches: &dyn Fn(usize) -> bool,
     ) -> SourceResult<TableState> {
-        let table = &describe(pooled, table)?;
+        // The description takes no lock, so it leaves its transaction open for the turn's list.
+        let was_sharing = std::mem::replace(&mut pooled.session.is_sharing, true);
+        let described = describe(pooled, table);
+        pooled.session.is_sharing = was_sharing;
+
+        let table = &described?;
         let moved_before = moved.rows;
         let mut turn = Turn {
             pooled,

@@ -3,25 +3,25 @@
 //! reads.
 
 use std::collections::BTreeMap;
-use std::slice;
 
-use postgres::error::SqlState;
+use postgres::SimpleQueryRow;
 
 use super::TableFinding;
 use super::batch::{FAR_TIME, RowOutcome, outcome};
-use super::describe::{DescribedTable, describe};
+use super::describe::DescribedTable;
 use super::fault::{Fault, SourceResult, problem};
-use super::survey::{RowAsEvent, Scheduled, Survey, as_event, as_events, each_table};
+use super::listed::{IdleTables, ListedTable, with_tables};
+use super::survey::{RowAsEvent, Scheduled, as_events, each_table};
 use super::tokens::{SortItem, joined, sort_items, tokens};
-use super::transaction::Access;
 use crate::config::{Source, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Error, Result, item};
 use crate::event::{Payload, Row};
 use crate::message::Message;
 use crate::outbox::Outbox;
+use crate::outbox::connect::failure::was_canceled;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{ClientExt, survey, values};
+use crate::outbox::sql::{survey, with_constant};
 
 /// `check` builds the messages of this many of a source's newest rows.
 const CHECKED_ROWS: i64 = 100;
@@ -58,12 +58,14 @@ pub(crate) fn sample(
     findings: &mut Vec<Finding>,
 ) -> Result<Option<NewestEvent>> {
     let mut found = None;
-    let faults = with_newest(outbox, source, Purpose::Sample, |pooled, table, rows| {
-        for row in rows {
-            let event = as_event(pooled, table, row.version, Scheduled::Included)?;
-            found = event.map(|event| NewestEvent { table: table.found.name.clone(), row: event.row });
-        }
-        Ok(())
+    let faults = with_tables(outbox, source, IdleTables::All, |pooled, tables| {
+        with_newest(pooled, tables, Purpose::Sample, |pooled, table, rows| {
+            let versions = rows.into_iter().map(|row| row.version).collect();
+            for event in as_events(pooled, table, versions, Scheduled::Included)? {
+                found = event?.map(|event| NewestEvent { table: table.found.name.clone(), row: event.row });
+            }
+            Ok(())
+        })
     })?;
 
     for TableFinding { finding, .. } in faults {
@@ -74,9 +76,9 @@ pub(crate) fn sample(
 }
 
 /// Returns a finding for each reason for which rows like the source's newest could not be sent.
-pub(crate) fn unsendable(outbox: &mut Outbox, source: &Source) -> Result<Vec<Finding>> {
+pub(super) fn unsendable(pooled: &mut PooledSession, tables: &[ListedTable]) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
-    let faults = with_newest(outbox, source, Purpose::Check, |pooled, table, rows| {
+    let faults = with_newest(pooled, tables, Purpose::Check, |pooled, table, rows| {
         findings = examine(pooled, table, rows)?;
         Ok(())
     })?;
@@ -98,16 +100,8 @@ fn examine(
     let mut far_rows = 0;
     let mut obstacles = BTreeMap::new();
     let versions = rows.iter().map(|row| row.version.clone()).collect();
-    let mut together = match as_events(pooled, table, versions, Scheduled::Included) {
-        Err(Fault::SomeRow(_)) => BTreeMap::new(),
-        events => events?,
-    };
-    for (position, NewestRow { version, is_pending }) in (1..).zip(rows) {
-        // A row is read alone if it is large, or to find out on which rows an expression has failed.
-        let read = match together.remove(&position) {
-            None => as_event(pooled, table, version, Scheduled::Included),
-            event => Ok(event),
-        };
+    let events = as_events(pooled, table, versions, Scheduled::Included)?;
+    for (NewestRow { is_pending, .. }, read) in rows.into_iter().zip(events) {
         let event = match read {
             Ok(Some(event)) => Ok(event),
             Ok(None) => continue,
@@ -152,25 +146,25 @@ fn obstacle(RowAsEvent { mut row, fault }: RowAsEvent, table: &DescribedTable) -
 
 /// Calls `examine` with the newest rows of the source's first table that has any. Returns the faults that it has met.
 fn with_newest(
-    outbox: &mut Outbox,
-    source: &Source,
+    pooled: &mut PooledSession,
+    tables: &[ListedTable],
     purpose: Purpose,
     mut examine: impl FnMut(&mut PooledSession, &DescribedTable, Vec<NewestRow>) -> SourceResult<()>,
 ) -> Result<Vec<TableFinding>> {
     let mut has_tried = false;
-    let surveys = each_table(outbox, slice::from_ref(source), true, |pooled, table, _| {
+    let survey = each_table(pooled, tables, |pooled, listed, _| {
         // Without an index, finding the newest rows reads the whole table. So only one tenant's table is tried.
         if has_tried {
             return Ok(());
         }
         has_tried = true;
 
-        let table = describe(pooled, table)?;
-        let rows = newest_rows(pooled, &table, purpose)?;
+        let table = listed.described()?;
+        let rows = newest_rows(pooled, table, purpose)?;
         has_tried = !rows.is_empty();
-        examine(pooled, &table, rows)
+        examine(pooled, table, rows)
     })?;
-    Ok(surveys.into_iter().flat_map(|Survey { findings, .. }| findings).collect())
+    Ok(survey.findings)
 }
 
 fn newest_rows(
@@ -179,25 +173,26 @@ fn newest_rows(
     purpose: Purpose,
 ) -> SourceResult<Vec<NewestRow>> {
     let sql = table.sql_with(survey::LAST_ROWS, &[("reversed", &reversed(&table.expression("order_by")))]);
-    table.transact(pooled, Access::Scan, move |client, _| {
-        let mut rows_max = 1;
-        if purpose == Purpose::Check {
-            client.batch_execute(survey::BE_BRIEF)?;
-            rows_max = CHECKED_ROWS;
+    let (settings, rows_max): (&[&str], _) = match purpose {
+        Purpose::Sample => (&[], 1),
+        Purpose::Check => (&[survey::BE_BRIEF], CHECKED_ROWS),
+    };
+    let rows = match table.ask_with(pooled, settings, &with_constant(&sql, &rows_max.to_string())) {
+        Err(Fault::Table(error)) if was_canceled(&error) => {
+            return Err(Fault::Table(problem(
+                "they were not found in time",
+                "create an index for `order_by`",
+            )));
         }
-        let read = |row: &postgres::Row| {
-            Ok(NewestRow {
-                version: row.try_get("outboxd_row")?,
-                is_pending: row.try_get("outboxd_is_pending")?,
-            })
-        };
-        match client.rows(&sql, values![rows_max]) {
-            Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => {
-                Err(Fault::Table(problem("they were not found in time", "create an index for `order_by`")))
-            }
-            rows => rows?.iter().map(read).collect(),
-        }
-    })
+        rows => rows?,
+    };
+    let read = |row: &SimpleQueryRow| {
+        Ok(NewestRow {
+            version: row.try_get("outboxd_row")?.unwrap_or_default().into(),
+            is_pending: row.try_get("outboxd_is_pending")? == Some("t"),
+        })
+    };
+    rows.iter().map(read).collect()
 }
 
 fn reversed(order_by: &str) -> String {

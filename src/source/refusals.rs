@@ -6,7 +6,7 @@ use postgres::SimpleQueryRow;
 use super::describe::DescribedTable;
 use super::fault::{Fault, SourceResult, problem};
 use super::table::SourceTable;
-use super::transaction::{self, Access};
+use super::transaction;
 use super::zone;
 use crate::error::remedy::{Command, Remedy};
 use crate::outbox::pool::PooledSession;
@@ -35,7 +35,7 @@ pub(super) fn ensure_safe(pooled: &mut PooledSession, table: &DescribedTable) ->
     let mut types = None;
     if recodes_payloads || (lacks_zone && reads_times) {
         let question = Step::Text(table.sql(source::TYPES));
-        types = transaction::run_at_once(pooled, Access::Scan, vec![question])?.pop();
+        types = transaction::ask_at_once(pooled, &table.found.name, vec![question])?.pop();
     }
 
     if recodes_payloads && matches!(type_of(types.as_ref(), "payload"), Some("bytea" | "oid")) {

@@ -1,28 +1,27 @@
-//! Examines sources for `status`, the metrics, `check` and a dry run. This file moves no rows.
+//! Examines sources for `status`, the metrics and a dry run, and for `check.rs`. This file moves no rows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use postgres::Client;
-
 use super::batch::SourceBatch;
 use super::batch_size::BatchSize;
-use super::describe::{DescribedTable, describe};
+use super::describe::DescribedTable;
+use super::done::{self, Predictor};
 use super::earlier::earlier;
-use super::fault::{Fault, SourceResult, problem};
+use super::fault::{Fault, SourceResult};
 use super::held::{Held, PendingRow};
-use super::table::{SourceTable, are_idle};
-use super::tokens::{joined, tokens};
+use super::listed::{IdleTables, ListedTable, with_tables};
+use super::table::SourceTable;
 use super::transaction::Access;
 use super::turn::{Moved, Turn, TurnLimits};
-use super::{TableFinding, done, expressions, grants, index, refusals};
+use super::{TableFinding, expressions, refusals};
 use crate::config::{Source, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
-use crate::outbox::pool::{PooledSession, TakenSession};
-use crate::outbox::sql::{ClientExt, claim_values, inspect, seconds, survey, values};
+use crate::outbox::pool::PooledSession;
+use crate::outbox::sql::{claim_values, seconds, survey, values};
 
 /// A survey examines this many of each table's first pending rows. That is enough to find stuck rows, because they stay
 /// at the front while other rows are moved.
@@ -67,29 +66,37 @@ pub(crate) enum Scheduled {
     Included,
 }
 
-struct SurveyedTable {
-    table: DescribedTable,
+/// The result of a turn that has changed nothing.
+pub(super) struct FirstRows {
     /// The first rows that would be moved.
-    rows: Vec<PendingRow>,
+    pub(super) rows: Vec<PendingRow>,
+    /// The rows that a query for the pending rows has to skip.
+    unlistable: Vec<String>,
+    pub(super) findings: SourceResult<Vec<TableFinding>>,
 }
 
 /// Counts each source's pending rows, and checks whether the first ones could be moved. The role needs only the
 /// privilege to read the rows.
 pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source], counting: Counting) -> Result<Vec<Survey>> {
-    each_table(outbox, sources, false, |pooled, table, survey| {
-        let is_idle = survey.pending == Some(0);
-        let SurveyedTable { table, rows } = if is_idle {
-            SurveyedTable { table: plan_events(pooled, table)?, rows: Vec::new() }
-        } else {
-            survey.fill(pooled, table, counting)?
-        };
-        match table.transact(pooled, Access::Read, plan_done) {
-            Err(Fault::Table(error)) if error.kind() == DENIED => {}
-            planned => planned?,
-        }
-        survey.findings.extend(done::predict_failure(pooled, &table, &rows)?.map(|why| table.warning(why)));
-        Ok(())
-    })
+    let of_source = |pooled: &mut PooledSession, tables: &[ListedTable]| {
+        let mut predictor = Predictor::ask(pooled, tables)?;
+        each_table(pooled, tables, |pooled, listed, survey| {
+            let table = listed.described()?;
+            let mut rows = Vec::new();
+            if listed.is_idle {
+                plan_events(pooled, table)?;
+            } else {
+                rows = survey.fill(pooled, table, counting)?;
+            }
+            match done::plan(pooled, table) {
+                Err(Fault::Table(error)) if error.kind() == DENIED => {}
+                planned => planned?,
+            }
+            survey.findings.extend(predictor.failure(pooled, table, &rows)?.map(|why| table.warning(why)));
+            Ok(())
+        })
+    };
+    sources.iter().map(|source| with_tables(outbox, source, IdleTables::First, of_source)).collect()
 }
 
 /// Works like [`survey`], and also calls `each` with the events that the first `limit` pending rows would become if
@@ -102,17 +109,33 @@ pub(crate) fn preview(
     mut each: impl FnMut(&TableName, Row),
 ) -> Result<Vec<Survey>> {
     let mut left = limit;
-    each_table(outbox, sources, false, |pooled, table, survey| {
-        let SurveyedTable { table, rows } = survey.fill(pooled, table, Counting::Pending)?;
-        // The rows are read one at a time, because payloads may be large.
-        for row in rows.into_iter().take(left) {
-            if let Some(event) = as_event(pooled, &table, row.version, scheduled)? {
-                each(&table.found.name, event.row);
-            }
-            left -= 1;
+    let mut of_source = |pooled: &mut PooledSession, tables: &[ListedTable]| {
+        each_table(pooled, tables, |pooled, listed, survey| {
+            let table = listed.described()?;
+            let rows = survey.fill(pooled, table, Counting::Pending)?;
+            preview_rows(pooled, table, rows, &mut left, scheduled, &mut each)
+        })
+    };
+    sources.iter().map(|source| with_tables(outbox, source, IdleTables::First, &mut of_source)).collect()
+}
+
+/// Calls `each` with the events of at most `left` of the rows, and subtracts those rows from `left`.
+pub(super) fn preview_rows(
+    pooled: &mut PooledSession,
+    table: &DescribedTable,
+    rows: Vec<PendingRow>,
+    left: &mut usize,
+    scheduled: Scheduled,
+    each: &mut impl FnMut(&TableName, Row),
+) -> SourceResult<()> {
+    let versions = rows.into_iter().take(*left).map(|row| row.version).collect();
+    for event in as_events(pooled, table, versions, scheduled)? {
+        if let Some(event) = event? {
+            each(&table.found.name, event.row);
         }
-        Ok(())
-    })
+        *left -= 1;
+    }
+    Ok(())
 }
 
 /// The event that a source's row would become.
@@ -123,19 +146,32 @@ pub(super) struct RowAsEvent {
     pub(super) fault: Option<String>,
 }
 
-/// Returns the event that a source's row would become. Returns `None` if the row has changed, or is left out.
-pub(super) fn as_event(
-    pooled: &mut PooledSession,
-    table: &DescribedTable,
-    version: String,
+/// Returns the event that each row would become, or `None` if the row has changed or is left out. Small rows are read
+/// together. A large row is read when the iterator reaches it, so that only one is in memory at a time.
+pub(super) fn as_events<'a>(
+    pooled: &'a mut PooledSession,
+    table: &'a DescribedTable,
+    versions: Vec<String>,
     scheduled: Scheduled,
-) -> SourceResult<Option<RowAsEvent>> {
-    Ok(as_events(pooled, table, vec![version], scheduled)?.into_values().next())
+) -> SourceResult<impl Iterator<Item = SourceResult<Option<RowAsEvent>>> + 'a> {
+    let mut together = BTreeMap::new();
+    if versions.len() > 1 {
+        match fetch_events(pooled, table, versions.clone(), scheduled) {
+            Ok(events) => together = events,
+            // Reading each row alone shows on which an expression fails, and gives each its own time limit.
+            Err(Fault::SomeRow(_) | Fault::Table(_)) => {}
+            Err(fault) => return Err(fault),
+        }
+    }
+    Ok((1..).zip(versions).map(move |(position, version)| match together.remove(&position) {
+        None => Ok(fetch_events(pooled, table, vec![version], scheduled)?.into_values().next()),
+        event => Ok(event),
+    }))
 }
 
 /// Returns the events that rows would become, by the rows' positions, which begin at 1. Among several rows, those with
 /// a large payload are left out too.
-pub(super) fn as_events(
+fn fetch_events(
     pooled: &mut PooledSession,
     table: &DescribedTable,
     rows: Vec<String>,
@@ -146,7 +182,7 @@ pub(super) fn as_events(
     let sql =
         table.sql_with(survey::PREVIEW, &[("over_max_age", &too_old), ("even_if_not_due", &even_if_not_due)]);
     let values = values![rows].or(&claim_values(&table.config));
-    let fetched = table.transact(pooled, Access::Read, move |client, _| Ok(client.rows(&sql, values)?))?;
+    let fetched = table.ask(pooled, Access::Read, sql, values)?;
 
     let mut events = BTreeMap::new();
     for fetched in &fetched {
@@ -159,54 +195,41 @@ pub(super) fn as_events(
     Ok(events)
 }
 
-/// Works like [`survey`], but finds everything that would keep rows from being moved, or would make moving slow.
-pub(crate) fn check(outbox: &mut Outbox, sources: &[Source], counting: Counting) -> Result<Vec<Survey>> {
-    each_table(outbox, sources, true, |pooled, table, survey| {
-        if table.found.exists {
-            table.transact(pooled, Access::Scan, privileges)?;
+/// Calls `examine` with each table of one source and that table's survey. Returns the sum of the surveys, in which a
+/// table's fault has become a finding.
+pub(super) fn each_table(
+    pooled: &mut PooledSession,
+    tables: &[ListedTable],
+    mut examine: impl FnMut(&mut PooledSession, &ListedTable, &mut Survey) -> SourceResult<()>,
+) -> Result<Survey> {
+    let name = tables.first().and_then(|listed| listed.table.source.get("table")).unwrap_or_default().into();
+    let mut survey = Survey { name, pending: Some(0), late: Some(0), ..Survey::default() };
+    for listed in tables {
+        let known_count = listed.is_idle.then_some(0);
+        let mut of_table = Survey { pending: known_count, late: known_count, ..Survey::default() };
+        if let Err(fault) = examine(pooled, listed, &mut of_table) {
+            let fault = expressions::with_key(pooled, &listed.table, fault);
+            of_table.findings.extend(fault.outage()?.map(|error| listed.table.outage(error)));
         }
-        let SurveyedTable { table, rows } = survey.fill(pooled, table, counting)?;
-        survey.findings.extend(advice(pooled, &table, &rows)?);
-        table.transact(pooled, Access::Read, plan_done)?;
-        // `done` is only predicted. An update that is rolled back still overwrites the row's cmin, by which `list`
-        // orders the rows of one transaction.
-        survey.findings.extend(done::predict_failure(pooled, &table, &rows)?.map(|why| table.warning(why)));
-        Ok(())
-    })
+        survey.merge(&mut of_table);
+    }
+    Ok(survey)
 }
 
-pub(super) fn each_table(
-    outbox: &mut Outbox,
-    sources: &[Source],
-    also_idle: bool,
-    mut examine: impl FnMut(&mut PooledSession, &SourceTable, &mut Survey) -> SourceResult<()>,
-) -> Result<Vec<Survey>> {
-    let config = outbox.config.clone();
-    let mut surveys = Vec::new();
-    for source in sources {
-        let TakenSession { mut pooled, result: tables } =
-            outbox.pool.take_session(|pooled| SourceTable::all(pooled, &config, source, |_| false))?;
-        let name = source.get("table").unwrap_or_default().into();
-        let mut survey = Survey { name, pending: Some(0), late: Some(0), ..Survey::default() };
-        let idle = are_idle(&mut pooled, &tables.iter().collect::<Vec<_>>())?;
-        for (number, (table, is_idle)) in tables.iter().zip(idle).enumerate() {
-            // Tables without pending rows are skipped. The first table is always examined, because that reveals a
-            // mistake in `done` even if no row is pending.
-            if is_idle && !also_idle && number > 0 {
-                continue;
-            }
-            let known_count = is_idle.then_some(0);
-            let mut of_table = Survey { pending: known_count, late: known_count, ..Survey::default() };
-            if let Err(fault) = examine(&mut pooled, table, &mut of_table) {
-                let fault = expressions::with_key(&mut pooled, table, fault);
-                of_table.findings.extend(fault.outage()?.map(|error| table.outage(error)));
-            }
-            survey.merge(&mut of_table);
-        }
-        outbox.pool.idle.push(pooled);
-        surveys.push(survey);
-    }
-    Ok(surveys)
+pub(super) fn first_rows(pooled: &mut PooledSession, table: &DescribedTable) -> FirstRows {
+    let mut held = Held::default();
+    let mut rows = Vec::new();
+    let mut turn = Turn {
+        pooled,
+        table,
+        held: &mut held,
+        batch_size: &mut BatchSize::default(),
+        moved: &mut Moved::default(),
+        dry_run: Some(&mut rows),
+    };
+    let limits = TurnLimits { rows: TRIED_ROWS, without_keys: &[] };
+    let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
+    FirstRows { rows, unlistable: held.unlistable, findings }
 }
 
 impl Survey {
@@ -223,26 +246,16 @@ impl Survey {
         self.findings.append(&mut other.findings);
     }
 
-    /// Fills in the survey of one table.
-    fn fill(
+    /// Fills in the survey of one table, and returns the first rows that would be moved.
+    pub(super) fn fill(
         &mut self,
         pooled: &mut PooledSession,
-        table: &SourceTable,
+        table: &DescribedTable,
         counting: Counting,
-    ) -> SourceResult<SurveyedTable> {
-        let table = describe(pooled, table)?;
-        let mut held = Held::default();
-        let mut rows = Vec::new();
-        let mut turn = Turn {
-            pooled,
-            table: &table,
-            held: &mut held,
-            batch_size: &mut BatchSize::default(),
-            moved: &mut Moved::default(),
-            dry_run: Some(&mut rows),
-        };
-        let limits = TurnLimits { rows: TRIED_ROWS, without_keys: &[] };
-        let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
+    ) -> SourceResult<Vec<PendingRow>> {
+        let FirstRows { rows, unlistable, findings } = first_rows(pooled, table);
+        let is_still_idle =
+            self.pending == Some(0) && rows.is_empty() && findings.as_ref().is_ok_and(Vec::is_empty);
 
         // An error among these findings can only mean that row security hides rows, in which case a count would be
         // wrong.
@@ -251,8 +264,8 @@ impl Survey {
             Err(_) => table.found.has_row_security,
         };
         // The pending rows are counted even if an expression has failed, because that is when they pile up.
-        if let Counting::Pending | Counting::PendingAndLate(_) = counting {
-            let counted = count_pending(pooled, &table, held.unlistable.clone())?;
+        if !is_still_idle && matches!(counting, Counting::Pending | Counting::PendingAndLate(_)) {
+            let counted = count_pending(pooled, table, &unlistable)?;
             let oldest = counted.try_get::<_, Option<f64>>("oldest")?;
             let pending = counted.try_get::<_, i64>("pending")?;
             self.pending = if is_hidden { None } else { Some(pending.unsigned_abs()) };
@@ -260,12 +273,12 @@ impl Survey {
         }
         self.findings.extend(findings?);
         if is_hidden {
-            return Ok(SurveyedTable { table, rows });
+            return Ok(rows);
         }
 
         if let Counting::Late(after) | Counting::PendingAndLate(after) = counting {
             // A failure is only a warning, because it does not keep the relay from moving rows.
-            match count_late(pooled, &table, held.unlistable, after) {
+            match count_late(pooled, table, &unlistable, after) {
                 Ok(late) => self.late = late,
                 Err(fault) => {
                     if let Some(error) = fault.outage().map_err(Fault::Session)? {
@@ -274,111 +287,55 @@ impl Survey {
                 }
             }
         }
-        Ok(SurveyedTable { table, rows })
+        Ok(rows)
     }
 }
 
 fn count_pending(
     pooled: &mut PooledSession,
     table: &SourceTable,
-    unlistable: Vec<String>,
+    unlistable: &[String],
 ) -> SourceResult<postgres::Row> {
-    with_created_at(pooled, table, move |client, table, created_at| {
-        let written_at = written_at(client, table)?;
-        let sql = table.sql_with(survey::COUNT, &[("written_at", &written_at), ("created_at", created_at)]);
-        Ok(client.row(&sql, values![unlistable])?)
+    with_created_at(table, |created_at| {
+        let sql = table.sql_with(survey::COUNT, &[("created_at", created_at)]);
+        table.ask_for_row(pooled, sql, values![unlistable = unlistable.to_vec()])
     })
 }
 
 fn count_late(
     pooled: &mut PooledSession,
     table: &SourceTable,
-    unlistable: Vec<String>,
+    unlistable: &[String],
     after: Duration,
 ) -> SourceResult<Option<u64>> {
-    with_created_at(pooled, table, move |client, table, created_at| {
+    with_created_at(table, |created_at| {
         // If no column looks like the time of writing, the row's times may all be old dates of the business.
-        let times: String = match written_at(client, table)?.as_str() {
+        let times = match table.sql("{written_at}").as_str() {
             "null" if created_at == "null" => return Ok(None),
             "null" => "null::timestamptz[]".into(),
-            _ => client.value(survey::TIMES, table.names())?,
+            _ => table.sql("{times}"),
         };
         let was_pending = earlier(&table.expression("pending"), after);
         let extra = [("times", &*times), ("created_at", created_at), ("was_pending", &was_pending)];
-        let values = values![unlistable, late_after = seconds(after), rows_max = LATE_MAX];
-        let late: Option<i64> = client.value(&table.sql_with(survey::LATE, &extra), values)?;
-        Ok(late.map(i64::unsigned_abs))
+        let values =
+            values![unlistable = unlistable.to_vec(), late_after = seconds(after), rows_max = LATE_MAX];
+        let counted = table.ask_for_row(pooled, table.sql_with(survey::LATE, &extra), values)?;
+        Ok(counted.try_get::<_, Option<i64>>(0)?.map(i64::unsigned_abs))
     })
-}
-
-/// Returns the column that probably has a row's time of writing, or the word null.
-fn written_at(client: &mut Client, table: &SourceTable) -> SourceResult<String> {
-    let names = values![order_by = table.expression("order_by")].or(&table.names());
-    Ok(client.value(survey::WRITTEN_AT, names)?)
 }
 
 /// Runs `count` with the SQL of the source's setting `created_at`. If that fails on a row, `count` is repeated with
 /// null, which leaves the table's own columns for a row's age.
-fn with_created_at<T: Send + 'static>(
-    pooled: &mut PooledSession,
+fn with_created_at<T>(
     table: &SourceTable,
-    count: impl FnOnce(&mut Client, &SourceTable, &str) -> SourceResult<T> + Clone + Send + 'static,
+    mut count: impl FnMut(&str) -> SourceResult<T>,
 ) -> SourceResult<T> {
-    let mut run = |created_at: String| {
-        let count = count.clone();
-        table.transact(pooled, Access::Scan, move |client, table| count(client, table, &created_at))
-    };
-    run(table.expression("created_at")).or_else(|_| run("null".into()))
+    count(&table.expression("created_at")).or_else(|_| count("null"))
 }
 
-fn privileges(client: &mut Client, table: &SourceTable) -> SourceResult<()> {
-    match grants::missing(client, &table.source, &table.found.name, &table.config.database.table)? {
-        Some(error) => Err(Fault::Table(error)),
-        None => Ok(()),
-    }
-}
-
-/// Makes the server plan a table's expressions, without scanning the table. Returns the table's description.
-fn plan_events(pooled: &mut PooledSession, table: &SourceTable) -> SourceResult<DescribedTable> {
-    let table = describe(pooled, table)?;
-    refusals::ensure_safe(pooled, &table)?;
-    let batch = SourceBatch { rows: Vec::new(), rows_max: 0 };
-    table.transact(pooled, Access::Read, move |client, table| batch.examine(client, table, ""))?;
-    Ok(table)
-}
-
-fn plan_done(client: &mut Client, table: &SourceTable) -> SourceResult<()> {
-    let sql = table.sql_with(inspect::EXPLAIN, &[("statement", &table.done())]);
-    client.rows(&sql, values![rows = Vec::<String>::new()])?;
+/// Makes the server plan a table's expressions, without scanning the table.
+fn plan_events(pooled: &mut PooledSession, table: &DescribedTable) -> SourceResult<()> {
+    refusals::ensure_safe(pooled, table)?;
+    SourceBatch { rows: Vec::new(), rows_max: 0 }.examine(pooled, table)?;
     Ok(())
-}
-
-fn advice(
-    pooled: &mut PooledSession,
-    table: &DescribedTable,
-    rows: &[PendingRow],
-) -> SourceResult<Vec<TableFinding>> {
-    let rows: Vec<_> = rows.iter().map(|row| row.version.clone()).collect();
-    let advice = [
-        index::missing(pooled, table)?,
-        table.transact(pooled, Access::Read, |client, table| large_objects(client, table, rows))?,
-    ];
-    Ok(advice.into_iter().flatten().map(|why| table.warning(why)).collect())
-}
-
-/// Returns a warning if the payloads are the numbers of large objects. Hibernate stores a `@Lob` as a large object, and
-/// writes only its number into the column, even if that column has the type text.
-fn large_objects(client: &mut Client, table: &SourceTable, rows: Vec<String>) -> SourceResult<Option<Error>> {
-    if rows.is_empty() || !client.value::<bool>(&table.sql(survey::ARE_LARGE_OBJECTS), values![rows])? {
-        return Ok(None);
-    }
-    let cast = match tokens(table.source.get("payload").unwrap_or_default()).as_slice() {
-        [column] => format!("{}::oid", column.text),
-        expression => format!("({})::oid", joined(expression)),
-    };
-    Ok(Some(problem(
-        "the payloads of the first pending rows are OIDs of large objects, so consumers would get the OIDs \
-         instead of the objects' contents",
-        format!("to send the objects' contents, set `payload` in the [[source]] to: {cast}"),
-    )))
 }

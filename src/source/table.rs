@@ -1,24 +1,29 @@
 //! Finds the tables of a source, and fills the operator's SQL into the statements for each of them.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
-use postgres::Client;
 use postgres::fallible_iterator::FallibleIterator;
+use postgres::{Client, SimpleQueryRow};
 
 use super::TableFinding;
 use super::fault::SourceResult;
+use super::held::PendingRow;
 use super::transaction::{self, Access};
 use crate::config::{Settings, Source, TableName};
 use crate::error::finding::{Finding, State};
 use crate::error::{Error, Result, item};
 use crate::outbox::connect::failure::{failure, outdated};
+use crate::outbox::connect::session::CALL_MAX;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Prepared, Statements, Step, Values, quoted_table, render, source, values};
+use crate::outbox::sql::{
+    ClientExt, Prepared, Statements, Step, Values, quoted_table, render, source, values, with_constant,
+};
 use crate::outbox::table::QueryResult;
 use crate::text::quote_literal;
 
-/// One query checks this many tables for pending rows. If that query fails, each of its tables is examined separately.
-const TABLES_PER_QUERY: usize = 50;
+/// One query asks about this many tables. If that query fails, each of its tables is examined separately.
+pub(super) const TABLES_PER_QUERY: usize = 50;
 
 const WHAT: &str = "looking for a source";
 
@@ -39,6 +44,8 @@ pub(crate) struct FoundTable {
     pub(crate) name: TableName,
     /// This is false if a schema matches, but does not have the table.
     pub(crate) exists: bool,
+    /// This is 0 if the table does not exist.
+    pub(super) oid: u32,
     pub(super) has_row_security: bool,
 }
 
@@ -56,6 +63,7 @@ fn tables_with(
         Ok(FoundTable {
             name: TableName { schema: row.try_get("schema")?, name: name.name.clone() },
             exists: row.try_get("is_there")?,
+            oid: row.try_get("oid")?,
             has_row_security: row.try_get("has_row_security")?,
         })
     };
@@ -68,13 +76,14 @@ fn tables_with(
 pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
     for tables in tables.chunks(TABLES_PER_QUERY) {
+        let Some(last) = tables.last() else { continue };
         let mut questions: Vec<_> = tables.iter().map(|table| table.sql(source::HAS_PENDING)).collect();
         // The commit releases the locks of the last table.
         for question in questions.iter_mut().rev().skip(1) {
             *question = render(source::RELEASING_LOCKS, &[("statement", question)]);
         }
         let questions = questions.into_iter().map(Step::Text).collect();
-        match transaction::run_at_once(pooled, Access::Scan, questions) {
+        match transaction::ask_at_once(pooled, &last.found.name, questions) {
             Ok(answers) => idle.extend(answers.iter().map(|row| matches!(row.try_get(0), Ok(Some("f"))))),
             Err(fault) => {
                 fault.outage()?;
@@ -108,14 +117,19 @@ impl SourceTable {
         let Some(name) = source.table_name() else { return Ok(Vec::new()) };
         let wanted = name.clone();
         let source = Arc::new(source.clone());
-        let mut all = pooled.session.call_with_prepared(WHAT, move |client, prepared| {
-            tables_with(client, prepared, &wanted)
-                .map_err(|error| outdated(WHAT, &error, prepared).unwrap_or_else(|| failure(WHAT, &error)))
-        })?;
+        let mut all =
+            pooled.session.on_connection_with_prepared(CALL_MAX, WHAT, move |connection, prepared| {
+                let shared = RefCell::new(&mut *prepared);
+                let found =
+                    connection.ask_fact(|client| tables_with(client, &mut shared.borrow_mut(), &wanted));
+                found.map_err(|error| {
+                    outdated(WHAT, &error, prepared).unwrap_or_else(|| failure(WHAT, &error))
+                })
+            })?;
 
         all.retain(|found| found.exists || had(&found.name));
         if all.is_empty() {
-            all.push(FoundTable { name, exists: false, has_row_security: false });
+            all.push(FoundTable { name, exists: false, oid: 0, has_row_security: false });
         }
         Ok(all.into_iter().map(|found| Self::new(found, &source, config, &pooled.statements)).collect())
     }
@@ -160,7 +174,7 @@ impl SourceTable {
     }
 
     /// Returns the names of this table and of the outbox, as parameters for queries on the catalog.
-    pub(super) fn names(&self) -> Values<'_> {
+    pub(super) fn names(&self) -> Values<'static> {
         let source = quoted_table(&self.found.name);
         let outbox = quoted_table(&self.config.database.table);
         values![].or(&values![source, outbox])
@@ -193,7 +207,59 @@ impl SourceTable {
         found
     }
 
-    /// Runs `work` in a transaction. `work` runs on the session's thread, and so is given a copy of this table.
+    /// Runs a statement that only reads, as a question about this table.
+    pub(super) fn ask(
+        &self,
+        pooled: &mut PooledSession,
+        access: Access,
+        statement: String,
+        values: Values<'static>,
+    ) -> SourceResult<Vec<postgres::Row>> {
+        transaction::ask(pooled, &self.found.name, access, move |client, _| {
+            Ok(client.rows(&statement, values)?)
+        })
+    }
+
+    /// Works like [`Self::ask`], for a statement that returns exactly one row.
+    pub(super) fn ask_for_row(
+        &self,
+        pooled: &mut PooledSession,
+        statement: String,
+        values: Values<'static>,
+    ) -> SourceResult<postgres::Row> {
+        transaction::ask(pooled, &self.found.name, Access::Scan, move |client, _| {
+            Ok(client.row(&statement, values)?)
+        })
+    }
+
+    /// Runs a statement without parameters after `settings`, in one round trip. Its settings, locks and notifications
+    /// are then undone, so any other question about this table may follow in the same transaction.
+    pub(super) fn ask_with(
+        &self,
+        pooled: &mut PooledSession,
+        settings: &[&str],
+        statement: &str,
+    ) -> SourceResult<Vec<SimpleQueryRow>> {
+        let statements = [settings, &[statement]].concat().join(";\n");
+        let question = render(source::RELEASING_LOCKS, &[("statement", &statements)]);
+        transaction::ask_at_once(pooled, &self.found.name, vec![Step::Text(question)])
+    }
+
+    /// Works like [`Self::ask_with`], for a statement whose only parameter is the versions of `rows`. Returns the
+    /// first row of the result.
+    pub(super) fn ask_about_rows(
+        &self,
+        pooled: &mut PooledSession,
+        statement: &str,
+        rows: &[PendingRow],
+    ) -> SourceResult<Option<SimpleQueryRow>> {
+        // The server has made each version of numbers, so none has a character that an array would have to escape.
+        let versions: Vec<_> = rows.iter().map(|row| format!("\"{}\"", row.version)).collect();
+        let array = format!("{}::text[]", quote_literal(&format!("{{{}}}", versions.join(","))));
+        Ok(self.ask_with(pooled, &[source::BY_CTID], &with_constant(statement, &array))?.pop())
+    }
+
+    /// Runs `work` in a transaction of its own. `work` runs on the session's thread, and so is given a copy of this table.
     pub(super) fn transact<T: Send + 'static>(
         &self,
         pooled: &mut PooledSession,

@@ -1,14 +1,18 @@
 //! Runs the transactions on a source's table. Each has short timeouts, and is rolled back on any fault, so that the
 //! session stays usable for the next table.
+//!
+//! Within `Outbox::together`, the questions about one table share a transaction, as `connect/connection.rs` describes.
 
 use std::iter::once;
 
 use postgres::{Client, SimpleQueryRow};
 
 use super::fault::{Fault, SourceResult};
+use crate::config::TableName;
 use crate::outbox::connect::failure::failure;
+use crate::outbox::connect::session::CALL_MAX;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Prepared, Step, session, source};
+use crate::outbox::sql::{Prepared, Step, quoted_table, session, source};
 
 const WHAT: &str = "reading a source";
 
@@ -23,7 +27,55 @@ pub(super) enum Access {
     Write,
 }
 
-/// Does `work` in a transaction.
+/// Runs a question about `table`, which only reads. `work` must change no setting, and ignore no error.
+pub(super) fn ask<T: Send + 'static>(
+    pooled: &mut PooledSession,
+    table: &TableName,
+    access: Access,
+    work: impl FnOnce(&mut Client, &mut Prepared) -> SourceResult<T> + Send + 'static,
+) -> SourceResult<T> {
+    share(pooled, table, access, |client, prepared, beginning| {
+        if let Some(beginning) = beginning {
+            client.batch_execute(&beginning).map_err(|error| Fault::Session(failure(WHAT, &error)))?;
+        }
+        work(client, prepared)
+    })
+}
+
+/// Works like [`ask`], for statements without parameters. They take one round trip, even if they need a new
+/// transaction. Returns the rows of all of them.
+pub(super) fn ask_at_once(
+    pooled: &mut PooledSession,
+    table: &TableName,
+    steps: Vec<Step>,
+) -> SourceResult<Vec<SimpleQueryRow>> {
+    // A transaction that nothing will share has its COMMIT in the same round trip.
+    if !pooled.session.is_sharing {
+        return run_at_once(pooled, Access::Scan, steps);
+    }
+    share(pooled, table, Access::Scan, |client, prepared, beginning| {
+        Ok(prepared.run_together(client, beginning.map(Step::Text).into_iter().chain(steps))?)
+    })
+}
+
+fn share<T: Send + 'static>(
+    pooled: &mut PooledSession,
+    table: &TableName,
+    access: Access,
+    work: impl FnOnce(&mut Client, &mut Prepared, Option<String>) -> SourceResult<T> + Send + 'static,
+) -> SourceResult<T> {
+    let begin = begin(pooled, access);
+    let table = quoted_table(table);
+    let result = pooled.session.on_connection_with_prepared(CALL_MAX, WHAT, move |connection, prepared| {
+        match connection.ask_about(&table, &begin, |client, beginning| work(client, prepared, beginning)) {
+            Err(Fault::Session(error)) => Err(error),
+            answer => Ok(answer),
+        }
+    });
+    result.map_err(Fault::Session)?
+}
+
+/// Does `work` in a transaction of its own.
 pub(super) fn run<T: Send + 'static>(
     pooled: &mut PooledSession,
     access: Access,

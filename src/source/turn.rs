@@ -14,7 +14,7 @@ use super::expressions::{self, Among};
 use super::fault::{Fault, SourceResult, problem};
 use super::held::{HELD_MAX, Held, PendingRow};
 use super::refusals;
-use super::transaction::Access;
+use super::transaction::{self, Access};
 use crate::error::Error;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{ClientExt, bigint, columns, source, values};
@@ -160,9 +160,10 @@ impl Turn<'_> {
             unlistable = self.held.unlistable.clone(),
             rows_max = bigint(rows_max),
         ];
-        self.table.transact(self.pooled, Access::Scan, move |client, table| {
+        let statement = self.table.sql(source::LIST);
+        transaction::ask(self.pooled, &self.table.found.name, Access::Scan, move |client, _| {
             // The rows are read one by one, because each session's thread keeps the memory of its largest result.
-            let (text, parameters) = values.bind(&table.sql(source::LIST));
+            let (text, parameters) = values.bind(&statement);
             let mut columns = None;
             let rows = client.query_typed_raw(&text, parameters)?.map(|row| {
                 let at = columns.get_or_insert_with(|| Listed::of(&row));
@@ -242,7 +243,7 @@ impl Turn<'_> {
     fn run_step_by_step(&mut self, batch: SourceBatch) -> SourceResult<Vec<RowOutcome>> {
         let table = self.table;
         if self.dry_run.is_some() {
-            table.transact(self.pooled, Access::Read, move |client, table| batch.examine(client, table, ""))
+            batch.examine(self.pooled, table)
         } else {
             table.transact(self.pooled, Access::Write, move |client, table| {
                 batch.move_step_by_step(client, table)

@@ -139,6 +139,79 @@ fn a_tenant_with_another_fault_is_not_merged_with_the_others() {
 }
 
 #[test]
+fn a_denied_tenant_and_a_locked_one_spoil_no_report_on_the_others() {
+    let mut app = App::new(&[("table", "t_*.app"), ("done", "extra = {schema}")]);
+    app.tenants(&["t_1", "t_2", "t_3", "t_4"]);
+    let role = app.create_role("all");
+    app.sql(&format!(
+        "grant usage on schema t_1, t_3, t_4 to {0}; grant all on t_1.app, t_2.app, t_3.app, t_4.app to {0};
+        grant all on all sequences in schema public to {0};
+        alter table t_4.app add constraint own_name check (extra <> 't_4')",
+        role.name
+    ));
+    app.database.url = role.url;
+    app.sql("begin; lock t_3.app");
+
+    let status = app.status();
+    says(&status["outages"][0].to_string(), &["t_2.app", "permission denied"]);
+    says(&status["outages"][1].to_string(), &["t_3.app", "lock"]);
+    assert_eq!(status["outages"][2], Value::Null);
+    let predictions =
+        ["t_1.app: `done` leaves rows pending", "t_4.app: `done` violates the check constraint"];
+    says(&status["warnings"].to_string(), &predictions);
+
+    let problems = format!("{:?}", app.problems());
+    says(&problems, &predictions);
+    says(&problems, &["t_2.app: the role lacks privileges", "grant usage on schema t_2", "t_3.app"]);
+}
+
+#[test]
+fn a_report_holds_locks_on_only_one_tenants_tables_at_a_time() {
+    let mut app = App::new(&[("table", "t_*.app"), ("pending", "not sent and is_alone(body)")]);
+    app.sql(
+        "create function is_alone(text) returns bool language plpgsql as $$ begin
+            assert count(distinct relnamespace) = 1 from pg_locks join pg_class on oid = relation
+                where pid = pg_backend_pid() and relnamespace::regnamespace::text like 't\\_%';
+            return true;
+        end $$",
+    );
+    for schema in ["t_1", "t_2", "t_3"] {
+        app.sql(&format!(
+            "create schema {schema}; create table {schema}.app {TABLE} partition by hash (id);
+            create table {schema}.part partition of {schema}.app for values with (modulus 1, remainder 0);
+            create index on {schema}.app (id) where not sent; insert into {schema}.app (body) values ('x')"
+        ));
+    }
+    let status = app.status();
+    assert!(status["pending"] == 3 && status["warnings"][0].is_null(), "{status}");
+    assert_eq!(app.problems(), []);
+}
+
+#[test]
+fn check_takes_few_transactions_for_each_tenant() {
+    const TENANTS: i64 = 60;
+    let mut app = App::new(&[("table", "t_*.app")]);
+    let schemas = Vec::from_iter((0..TENANTS).map(|number| format!("t_{number}")));
+    app.tenants(&Vec::from_iter(schemas.iter().map(String::as_str)));
+    // A session reports its counts at the latest when it ends. The test's own transaction stays open, and does not count.
+    app.sql("begin");
+    let commits = |app: &mut App| -> i64 {
+        let sql =
+            "select xact_commit from pg_stat_database where datname = current_database() and numbackends = 1";
+        wait_until("the other sessions have ended", DEADLINE, || {
+            app.sql("select pg_stat_clear_snapshot()");
+            app.client.query_opt(sql, &[]).unwrap()
+        })
+        .get(0)
+    };
+
+    let before = commits(&mut app);
+    says(&app.problem().0, &["no index", "the first of 60 tables"]);
+    let count = commits(&mut app) - before;
+    assert!(count < 8 * TENANTS, "{count} transactions");
+}
+
+#[test]
 fn stuck_rows_of_many_tenants_are_one_warning() {
     let mut app = App::new(&[("table", "t_*.app"), ("payload", "key")]);
     app.tenants(&["t_1", "t_2", "t_3", "t_4"]);
