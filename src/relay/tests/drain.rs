@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::scripted::{GRACE, PUBLISH_TIMEOUT, SECOND, Scene, events, events_of_one_key, outage};
 use crate::clock;
 use crate::error::{Error, Kind};
+use crate::event::Payload;
 use crate::outbox::claim::{Batch, Lease, WriteProbe};
 use crate::publisher::{State, blocked, lost};
 use crate::relay::claim_size::FIRST_ROWS;
@@ -80,6 +81,21 @@ fn the_open_claims_are_limited_and_each_new_one_skips_their_rows() {
         let skipped =
             scene.servers().requests.iter().map(|request| request.excluded.rows.len()).collect::<Vec<_>>();
         assert_eq!(skipped, Vec::from_iter((0..claims_max).map(|open| 2 * open)));
+    }
+}
+
+#[test]
+fn fewer_claims_are_open_if_they_exceed_batch_bytes_but_a_second_one_always_is() {
+    for (claim_bytes, claims_max) in [(1000, CLAIMS_MAX), (1500, 3), (2000, 2), (9000, 2)] {
+        let mut batches = Vec::from_iter((0..9).map(|claim| events_of_one_key([2 * claim, 2 * claim + 1])));
+        for row in batches.iter_mut().flat_map(|batch| &mut batch.events) {
+            row.payload = Payload::Stored(vec![b'1'; claim_bytes / 2]);
+        }
+        let mut scene = Scene::without_confirms(batches);
+        scene.engine.config.batch_bytes = 1000;
+        scene.stop_at(4 * SOON);
+        scene.drain().unwrap();
+        assert_eq!(scene.servers().requests.len(), claims_max, "with {claim_bytes} bytes in each claim");
     }
 }
 
