@@ -62,6 +62,11 @@ where conrelid = to_regclass($table) and contype = 'f' and conparentid = 0
     )
 order by name
 
+-- name: set
+-- Runs several statements that each return one value, and returns those values in order. Each statement stands in
+-- parentheses.
+select unnest(array[{trials}])::text as value
+
 -- name: row
 -- Returns whether a constraint's condition rejects both of two made-up rows. The statement does not read the outbox.
 select bool_and(({condition}) is false) as refuses

@@ -1,7 +1,7 @@
 -- These statements find the tables and settings with which a crash of PostgreSQL loses committed transactions. The
 -- queries read only the catalog, lock no table, and need no privilege on any table or schema.
 
--- name: unlogged
+-- part: unlogged_tables
 -- Returns the quoted names of the unlogged tables among those that `source::tables` finds, including their partitions
 -- and child tables. A partitioned table itself stores no rows, so its own persistence does not matter.
 -- $name text: the table's name without its schema
@@ -24,10 +24,13 @@ order by 1
 -- Locks: the table against readers and writers, while it is rewritten.
 alter table {table} set logged
 
--- name: server
--- Returns the settings that decide whether a commit is on disk. Only a superuser can read the server's configuration
--- files, so the server's synchronous_commit is known only if `source` shows that nothing overrides it in this session.
+-- name: facts
+-- Returns the results of the two parts for one table's name, and the settings that decide whether a commit is on disk.
+-- Only a superuser can read the server's configuration files, so the server's synchronous_commit is known only if
+-- `source` shows that nothing overrides it in this session.
 select
+    array({unlogged_tables}) as unlogged,
+    array({asynchronous_defaults}) as asynchronous_defaults,
     current_setting('fsync')::boolean as has_fsync,
     current_setting('full_page_writes')::boolean as has_full_page_writes,
     setting <> 'off' as has_synchronous_commit,
@@ -35,7 +38,7 @@ select
 from pg_settings
 where name = 'synchronous_commit'
 
--- name: asynchronous_defaults
+-- part: asynchronous_defaults
 -- Returns the targets of the ALTER ROLE and ALTER DATABASE statements that have turned synchronous_commit off for
 -- sessions in this database, such as `role app in database shop`. A setting for this database overrides the same role's
 -- setting for all databases. A role's settings apply only when that role logs in.

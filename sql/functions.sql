@@ -21,10 +21,12 @@ cross join regexp_replace(
 ) as code
 cross join left(encode(sha256(convert_to(code, 'UTF8')), 'hex'), 16) as fingerprint
 
--- name: state
--- Describes the database's function that has the given signature. Returns no rows if there is no such function.
+-- name: states
+-- Describes the database's function for each of the signatures, in their order. `body` is null if there is no such
+-- function. `overload` is another function with the same name that accepts the same number of arguments, so that a call
+-- could match both.
 -- Reads the catalog only.
--- $signature text: our function's signature, with quoted names
+-- $signatures text[]: our functions' signatures, with quoted names
 -- $table text: the table's quoted name
 select
     prosrc as body,
@@ -34,25 +36,22 @@ select
     strpos(prosrc, 'pg_advisory_xact_lock') > 0 as locks_key,
     (select substr(setting, 10) from unnest(proconfig) as setting where setting ilike 'timezone=%') as time_zone,
     exists (
-        select from pg_trigger where tgrelid = to_regclass($table) and tgfoid = pg_proc.oid and tgenabled in ('O', 'A')
-    ) as has_trigger
-from pg_proc
+        select from pg_trigger where tgrelid = to_regclass($table) and tgfoid = ours.oid and tgenabled in ('O', 'A')
+    ) as has_trigger,
+    (
+        select other.oid::regprocedure::text
+        from pg_proc as other
+        where (other.proname, other.pronamespace) = (ours.proname, ours.pronamespace)
+            and other.oid <> ours.oid
+            and other.pronargs >= ours.pronargs - ours.pronargdefaults
+            and other.pronargs - other.pronargdefaults <= ours.pronargs
+        limit 1
+    ) as overload
+from unnest($signatures) with ordinality as wanted (signature, place)
+-- `offset 0` makes the server look each function up. A join might read all of pg_proc.
+left join lateral (select * from pg_proc where oid = to_regprocedure(signature) offset 0) as ours on true
 {installed}
-where pg_proc.oid = to_regprocedure($signature)
-
--- name: overload
--- Finds another function with the same name as one of ours that accepts the same number of arguments (two to nine). A
--- call could then match both functions.
--- Reads the catalog only.
--- $signature text: our function's signature, with quoted names
-select other.oid::regprocedure::text as signature
-from pg_proc as ours
-join pg_proc as other using (proname, pronamespace)
-where ours.oid = to_regprocedure($signature)
-    and other.oid <> ours.oid
-    and other.pronargs >= ours.pronargs - ours.pronargdefaults
-    and other.pronargs - other.pronargdefaults <= ours.pronargs
-limit 1
+order by place
 
 -- name: has_keys
 -- Returns whether an unfinished event, or one of the newest 1,000 events, has an ordering key.

@@ -1,13 +1,14 @@
 -- These are the queries of `outboxd check`. None of them writes.
 
 -- name: server
--- Returns the server's version, the session's role, and whether the server is a standby.
+-- Returns the server's version, the session's role, whether the server is a standby, and its time in seconds since 1970.
 -- Locks: none.
 select
     current_setting('server_version') as version,
     current_setting('server_version_num')::integer as version_number,
     current_user::text as role,
-    pg_is_in_recovery() as is_standby
+    pg_is_in_recovery() as is_standby,
+    extract(epoch from clock_timestamp())::float8 as now
 
 -- name: standbys
 -- Returns how many synchronous standbys a commit waits for, and how many are connected. synchronous_standby_names is a

@@ -44,13 +44,19 @@ cross join lateral (
 ) as ids
 where last_value::numeric + case when is_called then seqincrement else 0 end <= highest
 
--- name: end
--- Returns the sequence's last value if it is in the last 1% of the possible ids, and otherwise no row.
--- Locks: none.
-select last_value
+-- name: state
+-- Returns one row. `near_end` is the sequence's last value if that is in the last 1% of the possible ids. The other
+-- columns are those of `behind`, and are null if the sequence is not behind.
+-- Index: primary key. Locks: none.
+select
+    case when last_value::numeric + seqincrement >= 0.99 * least(seqmax, 2::numeric ^ (8 * {id_bytes} - 1))
+        then last_value
+    end as near_end,
+    highest,
+    has_room
 from {sequence} as state
 join pg_sequence on seqrelid = state.tableoid
-where last_value::numeric + seqincrement >= 0.99 * least(seqmax, 2::numeric ^ (8 * {id_bytes} - 1))
+left join ({behind}) as behind on true
 
 -- name: advance
 -- Advances the sequence so that its next value is above the table's highest id, unless that is already so.

@@ -29,14 +29,14 @@ pub(super) fn check(
     inspector: &mut Inspector,
     findings: &mut Vec<Finding>,
 ) -> Option<String> {
-    let (server, protection) =
-        match inspector.server().and_then(|server| Ok((server, inspector.protection()?))) {
-            Ok(facts) => facts,
-            Err(error) => {
-                findings.push(failed("database", &error));
-                return None;
-            }
-        };
+    let mut reach = || Ok((inspector.start_pooler_test()?, inspector.server()?, inspector.protection()?));
+    let (is_direct, server, protection) = match reach() {
+        Ok(reached) => reached,
+        Err(error) => {
+            findings.push(failed("database", &error));
+            return None;
+        }
+    };
     findings.extend([reached(&database.describe(), &server, protection), version(&server)]);
 
     let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
@@ -53,7 +53,7 @@ pub(super) fn check(
         ),
         None => format!("the session's zone is {zone}, which is now UTC{offset}"),
     });
-    let pooler = inspector.is_direct().map(|is_direct| {
+    let pooler = is_direct().map(|is_direct| {
         if is_direct {
             "none: outboxd is connected to the server directly"
         } else {

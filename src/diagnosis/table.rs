@@ -131,8 +131,7 @@ fn unread_outboxes(settings: &Settings, inspector: &mut Inspector) -> Result<Opt
     let mut unread = inspector.outboxes_in_other_schemas()?;
     let source_names = settings.sources.iter().filter_map(Source::table_name);
     for name in source_names.filter(|name| name.name == table.name) {
-        let read =
-            inspector.in_transaction("looking for a source", move |client| source::tables(client, &name))?;
+        let read = inspector.ask("looking for a source", move |client| source::tables(client, &name))?;
         unread.retain(|outbox| read.iter().all(|found| found.name != *outbox));
     }
 

@@ -1,14 +1,12 @@
 //! Reads the facts that decide whether committed events survive a crash of PostgreSQL.
 
-use std::collections::BTreeSet;
-
 use postgres::Client;
 
 use super::Inspector;
-use crate::config::{Settings, Source};
+use crate::config::{Settings, Source, TableName};
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, ClientExt, from_row, render, values};
+use crate::outbox::sql::{self, ClientExt, from_row, render, values, with_parts};
 use crate::outbox::table::QueryResult;
 
 const WHAT: &str = "looking for unlogged tables and asynchronous commits";
@@ -30,7 +28,7 @@ pub(crate) struct Durability {
 impl Inspector {
     pub(crate) fn durability(&mut self) -> Result<Durability> {
         let settings = self.config.clone();
-        self.in_transaction(WHAT, move |client| read(client, &settings))
+        self.ask(WHAT, move |client| read(client, &settings))
     }
 }
 
@@ -40,24 +38,24 @@ pub(crate) fn durability(outbox: &mut Outbox) -> Result<Durability> {
 }
 
 fn read(client: &mut Client, settings: &Settings) -> QueryResult<Durability> {
-    let mut tables = vec![settings.database.table.clone()];
-    tables.extend(settings.sources.iter().filter_map(Source::table_name));
-    let mut for_all_tables = |statement, column| -> QueryResult<Vec<String>> {
-        let statement = render(statement, &[("tables", sql::source::TABLES)]);
-        // Two sources may read the same table, and one role may write to several tables.
-        let mut found = BTreeSet::new();
-        for table in &tables {
-            for row in client.rows(&statement, values![schema = &table.schema, name = &table.name])? {
-                found.insert(row.try_get(column)?);
-            }
-        }
-        Ok(found.into_iter().collect())
+    let statement = render(&with_parts(sql::durability::FACTS), &[("tables", sql::source::TABLES)]);
+    let mut read = |table: &TableName| -> QueryResult<Durability> {
+        let row = client.row(&statement, values![schema = &table.schema, name = &table.name])?;
+        Ok(from_row!(row => Durability {
+            unlogged, asynchronous_defaults, has_synchronous_commit, source, has_fsync, has_full_page_writes
+        }))
     };
 
-    let unlogged = for_all_tables(sql::durability::UNLOGGED, "name")?;
-    let asynchronous_defaults = for_all_tables(sql::durability::ASYNCHRONOUS_DEFAULTS, "target")?;
-    let row = client.row(sql::durability::SERVER, values![])?;
-    Ok(from_row!(row => Durability {
-        has_synchronous_commit, source, has_fsync, has_full_page_writes; unlogged, asynchronous_defaults
-    }))
+    let mut all = read(&settings.database.table)?;
+    for table in settings.sources.iter().filter_map(Source::table_name) {
+        let of_source = read(&table)?;
+        all.unlogged.extend(of_source.unlogged);
+        all.asynchronous_defaults.extend(of_source.asynchronous_defaults);
+    }
+    // Two sources may read the same table, and one role may write to several tables.
+    for names in [&mut all.unlogged, &mut all.asynchronous_defaults] {
+        names.sort();
+        names.dedup();
+    }
+    Ok(all)
 }

@@ -9,19 +9,19 @@ mod rows;
 mod server;
 mod table;
 
-use postgres::Client;
+use std::sync::Arc;
 
 use crate::config::Database;
 use crate::config::Settings;
 use crate::config::url::database::tls::Protection;
 use crate::error::Result;
 
-use super::connect::connection::Connection;
+use super::connect::connection::{Connection, Question};
 use super::connect::failure::failure;
 use super::connect::opener::SessionOpener;
 use super::connect::session::DatabaseSession;
 use super::sql::Capabilities;
-use super::table::QueryResult;
+use super::table::definition::TableDefinition;
 
 pub(crate) use durability::{Durability, durability};
 pub(crate) use peers::{
@@ -31,15 +31,15 @@ pub(crate) use peers::{
 pub(crate) use server::ServerFacts;
 pub(crate) use table::{EventKind, Grants, Onlooker, Plan, Sees};
 
-/// Inspects a PostgreSQL server and its outbox table. After a query fails, the next query opens a new session.
+/// Inspects a PostgreSQL server and its outbox table. Its questions share transactions. If its session is lost, the
+/// next question opens a new one.
 pub(crate) struct Inspector {
     database: Database,
     config: Settings,
     opening: SessionOpener,
     session: Option<DatabaseSession>,
-    /// The properties of the table that statements depend on. They are defaults until `payload_type` has read the
-    /// table.
-    capabilities: Capabilities,
+    /// The table's columns, once `payload_type` has found them complete.
+    definition: Option<Arc<TableDefinition>>,
     /// The ids of the rows that the method `unreadable` could not read.
     unreadable: Vec<i64>,
 }
@@ -52,7 +52,7 @@ impl Inspector {
             config: settings.clone(),
             opening: SessionOpener::default(),
             session: None,
-            capabilities: Capabilities::default(),
+            definition: None,
             unreadable: Vec::new(),
         }
     }
@@ -64,7 +64,14 @@ impl Inspector {
             // tests the configured zone separately.
             None => self.opening.open(&Database { time_zone: None, ..self.database.clone() })?,
         };
-        Ok(self.session.insert(session))
+        let session = self.session.insert(session);
+        session.is_sharing = true;
+        Ok(session)
+    }
+
+    /// Returns the properties of the table that statements depend on, or defaults if the table has not been read.
+    fn capabilities(&self) -> Capabilities {
+        self.definition.as_deref().map(TableDefinition::capabilities).unwrap_or_default()
     }
 
     /// Returns the protection of the connection to the server, or to the pooler if there is one.
@@ -72,14 +79,14 @@ impl Inspector {
         Ok(self.session()?.protection)
     }
 
-    /// Runs `work` in a transaction of its own, with the session's time limits. `what` names the operation in errors.
-    pub(crate) fn in_transaction<T: Send + 'static>(
+    /// Runs a question, as [`Connection::ask`] does with no setup. `what` names the operation in errors.
+    pub(crate) fn ask<T: Send + 'static>(
         &mut self,
         what: &'static str,
-        work: impl FnOnce(&mut Client) -> QueryResult<T> + Send + 'static,
+        work: impl Question<T> + Send + 'static,
     ) -> Result<T> {
         self.on_session(what, move |connection| {
-            connection.change("", work).map_err(|error| failure(what, &error))
+            connection.ask("", work).map_err(|error| failure(what, &error))
         })
     }
 
@@ -88,11 +95,21 @@ impl Inspector {
         what: &'static str,
         work: impl FnOnce(&mut Connection<'_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let result = self.session()?.on_connection(what, work);
-        if result.is_err() {
-            // The session may be in the middle of a transaction, so it is not used again.
+        let session = self.session()?;
+        let result = session.on_connection(what, work);
+        // Ending the failed transaction shows whether the session has survived the error.
+        if result.is_err() && session.call(what, |client| Ok(client.is_closed())).unwrap_or(true) {
             self.session = None;
         }
         result
+    }
+}
+
+impl Drop for Inspector {
+    fn drop(&mut self) {
+        if let Some(session) = &mut self.session {
+            // A session that is lost has no transaction left.
+            let _ = session.stop_sharing();
+        }
     }
 }

@@ -3,11 +3,14 @@
 
 use std::time::{Duration, Instant};
 
-use postgres::{Client, Row};
+use postgres::Row;
 
 use super::{EventKind, Inspector};
 use crate::error::Result;
 use crate::outbox::claim::fetch::lossy;
+use crate::outbox::connect::connection::Connection;
+use crate::outbox::connect::failure::failure;
+use crate::outbox::sql::session::BY_INDEX;
 use crate::outbox::sql::{self, ClientExt, Statements, values};
 use crate::outbox::table::{QueryResult, attempt};
 
@@ -31,6 +34,8 @@ pub(crate) struct UnreadableRows {
     pub(crate) rows: Vec<(i64, Option<String>)>,
     /// This is true if the search stopped at `SEARCH_TIME` or `UNREADABLE_MAX`, so there may be more such rows.
     pub(crate) is_partial: bool,
+    /// This is true once the statement that reads rows has succeeded. Until then its errors may not be about a row.
+    has_read: bool,
 }
 
 impl Inspector {
@@ -43,22 +48,25 @@ impl Inspector {
         let statement = self.statements().of(sql::inspect::KINDS);
         let kinds_max = i64::try_from(kinds_max).unwrap_or(i64::MAX);
         let left_out = self.unreadable.clone();
-        self.in_transaction("looking for the types of events", move |client| {
-            client.batch_execute(sql::session::BY_INDEX)?;
-            let values = values![sample = SAMPLE_ROWS, kinds_max, left_out];
-            let rows = client.rows(&statement, values)?;
-            rows.iter().map(kind).collect()
+        let what = "looking for the types of events";
+        self.on_session(what, move |connection| {
+            let read = |client: &mut postgres::Client| {
+                let values = values![sample = SAMPLE_ROWS, kinds_max, left_out];
+                client.rows(&statement, values)?.iter().map(kind).collect()
+            };
+            connection.ask(BY_INDEX, read).map_err(|error| failure(what, &error))
         })
     }
 
     /// Searches for rows that cannot be read, and remembers them so that [`Inspector::kinds`] can skip them.
     pub(crate) fn unreadable(&mut self) -> Result<UnreadableRows> {
         let statements = self.statements();
-        let found = self.in_transaction("reading the events", move |client| {
-            client.batch_execute(sql::session::BY_INDEX)?;
+        let what = "reading the events";
+        let found = self.on_session(what, move |connection| {
             let mut found = UnreadableRows::default();
-            found.search(client, &statements, UNFINISHED)?;
-            found.search(client, &statements, DEAD)?;
+            for statuses in [UNFINISHED, DEAD] {
+                found.search(connection, &statements, statuses).map_err(|error| failure(what, &error))?;
+            }
             Ok(found)
         })?;
         self.unreadable = found.rows.iter().map(|(id, _)| *id).collect();
@@ -68,7 +76,12 @@ impl Inspector {
 
 impl UnreadableRows {
     /// Reads the rows with these `statuses` page by page. A page that fails is bisected to find its unreadable rows.
-    fn search(&mut self, client: &mut Client, statements: &Statements, statuses: &str) -> QueryResult<()> {
+    fn search(
+        &mut self,
+        connection: &mut Connection<'_>,
+        statements: &Statements,
+        statuses: &str,
+    ) -> QueryResult<()> {
         let next_page = statements.with(sql::inspect::PAGE, &[("statuses", statuses)]);
         let read_rows = statements.of(sql::inspect::READABLE);
         let read_event_id = statements.of(sql::inspect::EVENT_ID);
@@ -76,8 +89,12 @@ impl UnreadableRows {
         let started = Instant::now();
         let mut from = Some(i64::MIN);
         while let Some(lowest) = from {
-            let page = client.rows(&next_page, values![first_id = lowest])?;
+            let page =
+                connection.ask(BY_INDEX, |client| client.rows(&next_page, values![first_id = lowest]))?;
             let page = page.iter().map(|row| row.try_get("id")).collect::<QueryResult<Vec<i64>>>()?;
+            if page.is_empty() && self.has_read {
+                break;
+            }
             from = page.last().and_then(|id| id.checked_add(1));
 
             let mut pieces = vec![page.as_slice()];
@@ -87,11 +104,16 @@ impl UnreadableRows {
                     self.is_partial = true;
                     return Ok(());
                 }
-                match (attempt(client, &read_rows, values![ids, seconds = left.as_secs_f64()])?, ids) {
-                    (Ok(_), _) => {}
+                match (
+                    attempt(connection, BY_INDEX, &read_rows, values![ids, seconds = left.as_secs_f64()])?,
+                    ids,
+                ) {
+                    (Ok(_), _) => self.has_read = true,
                     (Err(error), []) => return Err(error),
                     (Err(_), [id]) => {
-                        let row = attempt(client, &read_event_id, values![id])?.unwrap_or_default().pop();
+                        let row = attempt(connection, BY_INDEX, &read_event_id, values![id])?
+                            .unwrap_or_default()
+                            .pop();
                         let event_id = match row {
                             Some(row) => lossy(&row, "event_id")?,
                             None => None,

@@ -1,6 +1,7 @@
 //! Inspects the PostgreSQL server: its version, clock and time zone, whether it accepts writes, and whether it is
 //! behind a pooler.
 
+use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use postgres::Client;
@@ -46,11 +47,12 @@ impl Inspector {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub(crate) fn server(&mut self) -> Result<ServerFacts> {
-        self.in_transaction("reading the server's version and clock", |client| {
-            let row = client.row(sql::inspect::SERVER, values![])?;
-            let (round_trip, clock_ahead_s) = clock(client)?;
-            let major = row.try_get::<_, i32>("version_number")? / 10_000;
-            Ok(from_row!(row => ServerFacts { version, role, is_standby; major, round_trip, clock_ahead_s }))
+        self.ask("reading the server's version and clock", |client| {
+            let mut best = server_facts(client)?;
+            for _ in 1..CLOCK_READINGS {
+                best = std::cmp::min_by_key(best, server_facts(client)?, |facts| facts.round_trip);
+            }
+            Ok(best)
         })
     }
 
@@ -60,7 +62,7 @@ impl Inspector {
     /// Fails if the server cannot be reached or the session is read-only. The error gives the reason.
     pub(crate) fn try_writing(&mut self) -> Result<()> {
         let Err(error) = self.session()?.ensure_not_read_only() else { return Ok(()) };
-        match self.in_transaction(read_only::WHAT, read_only::remedy) {
+        match self.ask(read_only::WHAT, read_only::remedy) {
             Ok(Some(remedy)) => Err(error.with_remedy(remedy)),
             // The session is read-only even if its role may not read where that is set.
             Ok(None) | Err(_) => Err(error),
@@ -73,7 +75,7 @@ impl Inspector {
             return Ok(());
         }
         let (names, needed, connected): (String, i64, i64) =
-            self.in_transaction("looking for synchronous standbys", |client| {
+            self.ask("looking for synchronous standbys", |client| {
                 let row = client.row(sql::inspect::STANDBYS, values![])?;
                 Ok((row.try_get("names")?, row.try_get("needed")?, row.try_get("connected")?))
             })?;
@@ -92,41 +94,37 @@ impl Inspector {
     /// # Errors
     /// Fails if the server cannot be reached, or does not know the configured time zone.
     pub(crate) fn zone(&mut self) -> Result<(String, String)> {
-        let begin = limits_begin(&self.database);
         let what = "setting the time zone";
+        let read = |client: &mut Client| {
+            let row = client.row(sql::session::ZONE, values![])?;
+            Ok((row.try_get("name")?, row.try_get("utc_offset")?))
+        };
+        let Some(zone) = &self.database.time_zone else { return self.ask(what, read) };
         // Our errors omit the values that the server quotes, so the zone is made part of the operation's name.
-        let named = self.database.time_zone.as_ref().map_or(what.into(), |zone| format!("{what} {zone}"));
+        let named = format!("{what} {zone}");
+        let begin = limits_begin(&self.database);
         self.on_session(what, move |connection| {
-            let read = |client: &mut postgres::Client| {
-                let row = client.row(sql::session::ZONE, values![])?;
-                Ok((row.try_get("name")?, row.try_get("utc_offset")?))
-            };
             connection.change_after(&begin, read).map_err(|error| failure(&named, &error))
         })
     }
 
-    /// Returns true if sessions reach the server without a pooler. The test opens a second session.
+    /// Starts to test whether sessions reach the server without a pooler, and returns the function that waits for the
+    /// answer. The test needs a login of its own, so it runs beside the next questions.
     ///
     /// # Errors
-    /// Fails if the database cannot be reached or returns an error.
-    pub(crate) fn is_direct(&mut self) -> Result<bool> {
+    /// Fails if the database cannot be reached.
+    pub(crate) fn start_pooler_test(&mut self) -> Result<impl FnOnce() -> Result<bool> + use<>> {
         self.session()?;
         let database = Database { time_zone: None, ..self.database.clone() };
-        let mut session = match SessionOpener::default().open_with_pooler_marker(&database) {
-            Ok(session) => session,
-            // A plain session was opened above, so this one failed because of the pooler marker. Only a pooler rejects
-            // that marker.
-            Err(error) if error.kind() == Kind::Configuration => return Ok(false),
-            Err(error) => return Err(error),
-        };
-        session
-            .ask("checking for a connection pooler", |client| client.value(sql::session::DIRECT, values![]))
+        let test = move || is_direct(&database);
+        let thread = thread::Builder::new().name("outboxd-db".into()).spawn(test.clone());
+        Ok(move || thread.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(test))
     }
 
     /// Returns the sessions of the relays on this table, compared with `facts`.
     pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Peers> {
         let table = quoted_table(&self.database.table);
-        self.in_transaction(peers::WHAT, move |client| peers::look(client, &table, facts))
+        self.ask(peers::WHAT, move |client| peers::look(client, &table, facts))
     }
 
     /// Returns the transactions and replication slots that keep vacuum from removing dead rows. The arguments are those
@@ -135,26 +133,32 @@ impl Inspector {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub(crate) fn snapshot_holders(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
-        self.in_transaction("looking for old snapshots", move |client| {
-            read_holders(client, age, transactions)
-        })
+        self.ask("looking for old snapshots", move |client| read_holders(client, age, transactions))
     }
 }
 
-/// Returns the shortest round trip, and the number of seconds by which the server's clock is ahead of the local clock.
-fn clock(client: &mut Client) -> QueryResult<(Duration, f64)> {
-    let mut shortest = Duration::MAX;
-    let mut ahead_s = 0.0;
-    for _ in 0..CLOCK_READINGS {
-        let started = Instant::now();
-        let ours = SystemTime::now();
-        let theirs: f64 = client.value(sql::session::NOW, values![])?;
-        let took = started.elapsed();
-        let ours = ours.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default() + took / 2;
-        if took < shortest {
-            shortest = took;
-            ahead_s = theirs - ours.as_secs_f64();
-        }
-    }
-    Ok((shortest, ahead_s))
+fn server_facts(client: &mut Client) -> QueryResult<ServerFacts> {
+    let started = Instant::now();
+    let ours = SystemTime::now();
+    let row = client.row(sql::inspect::SERVER, values![])?;
+    let round_trip = started.elapsed();
+
+    let ours = ours.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default() + round_trip / 2;
+    let clock_ahead_s = row.try_get::<_, f64>("now")? - ours.as_secs_f64();
+    let major = row.try_get::<_, i32>("version_number")? / 10_000;
+    Ok(from_row!(row => ServerFacts { version, role, is_standby; major, round_trip, clock_ahead_s }))
+}
+
+fn is_direct(database: &Database) -> Result<bool> {
+    let mut session = match SessionOpener::default().open_with_pooler_marker(database) {
+        Ok(session) => session,
+        // A plain session has been opened, so this one failed because of the pooler marker. Only a pooler rejects that
+        // marker.
+        Err(error) if error.kind() == Kind::Configuration => return Ok(false),
+        Err(error) => return Err(error),
+    };
+    let what = "checking for a connection pooler";
+    session.call(what, |client| {
+        client.value(sql::session::DIRECT, values![]).map_err(|error| failure(what, &error))
+    })
 }

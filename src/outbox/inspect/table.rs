@@ -1,5 +1,7 @@
 //! Inspects the outbox table: its privileges, columns and triggers, and the query plan of a claim.
 
+use std::sync::Arc;
+
 use postgres::Row;
 
 use crate::config::TableName;
@@ -106,7 +108,7 @@ impl Inspector {
     pub(crate) fn grants(&mut self, role: &str) -> Result<Vec<Grants>> {
         let table = self.database.table.clone();
         let role = role.to_owned();
-        self.in_transaction("looking at the role's privileges", move |client| {
+        self.ask("looking at the role's privileges", move |client| {
             let read = definition::column_names();
             let rows = client.rows(
                 sql::inspect::PRIVILEGES,
@@ -120,7 +122,7 @@ impl Inspector {
     /// so are the schemas that the role may not use, which belong to other services.
     pub(crate) fn outboxes_in_other_schemas(&mut self) -> Result<Vec<TableName>> {
         let name = self.database.table.name.clone();
-        self.in_transaction("looking for the table in other schemas", move |client| {
+        self.ask("looking for the table in other schemas", move |client| {
             let mut outboxes = Vec::new();
             for row in client.rows(&sql::with_parts(sql::table::IN_OTHER_SCHEMAS), values![name = &name])? {
                 let is_usable: bool = row.try_get("is_usable")?;
@@ -141,35 +143,29 @@ impl Inspector {
         let table = self.database.table.clone();
         let definition =
             self.on_session("looking at the table", move |connection| check::complete(connection, &table))?;
-        self.capabilities = definition.capabilities();
-        Ok(definition.payload().name)
+        Ok(self.definition.insert(Arc::new(definition)).payload().name)
     }
 
     /// Runs all checks of the table, and not only the quick ones of a relay.
     pub(crate) fn full_table_findings(&mut self) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
-        self.on_session("looking at the table", move |connection| {
-            advice::findings(connection, &settings, Depth::Full)
+        let definition = self.definition.clone();
+        self.on_session(advice::WHAT, move |connection| match definition {
+            Some(definition) => advice::findings_of(connection, &definition, &settings, Depth::Full),
+            None => advice::findings(connection, &settings, Depth::Full),
         })
     }
 
     pub(crate) fn sequence(&mut self) -> Result<Option<Sequence>> {
         let table = self.database.table.clone();
-        self.in_transaction("looking at the sequence", move |client| sequence::read(client, &table))
+        self.ask("looking at the sequence", move |client| sequence::read(client, &table))
     }
 
     /// Returns the name of the table's sequence if the role may not read it. This works without any privilege.
     pub(crate) fn unreadable_sequence(&mut self, table: &TableName) -> Result<Option<String>> {
         let table = quoted_table(table);
-        self.in_transaction("looking at the sequence", move |client| {
+        self.ask("looking at the sequence", move |client| {
             client.value(&sql::with_parts(sql::inspect::UNREADABLE_SEQUENCE), values![table])
-        })
-    }
-
-    /// Returns the names of this database's migration tools that can drop the table in spite of its guard.
-    pub(crate) fn cascading_tools(&mut self) -> Result<Option<String>> {
-        self.in_transaction("looking for migration tools", |client| {
-            client.value(sql::protect::CASCADING_TOOLS, values![])
         })
     }
 
@@ -181,7 +177,7 @@ impl Inspector {
     pub(crate) fn onlookers(&mut self) -> Result<Vec<Onlooker>> {
         let table = self.database.table.clone();
         let deletes = self.config.deletes_confirmed();
-        self.in_transaction("looking at the table's triggers", move |client| {
+        self.ask("looking at the table's triggers", move |client| {
             let filters = !row_security::passes(client, &table, &["select", "update", "check"])?;
             let onlooker = |row: &Row| {
                 let kind: &str = row.try_get("kind")?;
@@ -203,9 +199,10 @@ impl Inspector {
         self.on_session(PROBING, move |connection| {
             let failed = |error| failure(PROBING, &error);
             let client = connection.client().map_err(failed)?;
-            client.batch_execute(&statements.of(sql::claim::BEGIN)).map_err(failed)?;
-            probe(client, &statements, &[], WriteProbe::Probe)?;
-            client.batch_execute("rollback").map_err(failed)
+            let begun = client.batch_execute(&statements.of(sql::claim::BEGIN)).map_err(failed);
+            let probed = begun.and_then(|()| probe(client, &statements, &[], WriteProbe::Probe));
+            let undone = client.batch_execute("rollback").map_err(failed);
+            probed.and(undone)
         })
     }
 
@@ -224,8 +221,10 @@ impl Inspector {
             // The transaction begins as a real claim does, because a claim's planner settings affect the plan.
             let begin = statements.of(sql::claim::BEGIN);
             let explain = move |client: &mut postgres::Client| {
-                let partition_indexes: Vec<String> =
-                    client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
+                let mut partition_indexes = Vec::new();
+                if statements.capabilities.has_partitions {
+                    partition_indexes = client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
+                }
                 let values = values![
                     span = integer(settings.batch_rows),
                     first_id = i64::MIN,
@@ -249,7 +248,7 @@ impl Inspector {
 
     pub(super) fn statements(&self) -> Statements {
         let database = crate::config::Database { time_zone: None, ..self.database.clone() };
-        Statements::new(&database, self.config.on_dead, self.capabilities)
+        Statements::new(&database, self.config.on_dead, self.capabilities())
             .deleting(self.config.deletes_confirmed())
     }
 }

@@ -1,11 +1,9 @@
 //! Collects the findings about a table that has all columns, each with its remedy. This file only reads.
 
-use postgres::Client;
-
 use super::ddl::Index;
 use super::definition::{Relation, TableDefinition};
 use super::zones::{self, Age};
-use super::{check, ids, index, installed, partition, protect, row_security};
+use super::{QueryResult, check, ids, index, installed, partition, protect, row_security};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
@@ -13,7 +11,7 @@ use crate::outbox::Outbox;
 use crate::outbox::connect::connection::Connection;
 use crate::outbox::connect::failure::failure;
 
-const WHAT: &str = "looking at the table";
+pub(crate) const WHAT: &str = "looking at the table";
 
 /// Returns the findings of the quick checks. If one of them is an error, the relay can send no event.
 /// The columns are not read again, because the session has read them when it was opened.
@@ -55,50 +53,101 @@ pub(crate) fn findings(
     findings_of(connection, &definition, config, depth)
 }
 
-fn findings_of(
+/// Works like [`findings`], for a table whose columns are known.
+pub(crate) fn findings_of(
     connection: &mut Connection<'_>,
     definition: &TableDefinition,
     config: &Settings,
     depth: Depth,
 ) -> Result<Vec<Finding>> {
-    let table = &config.database.table;
-    let tries_values = depth == Depth::Full || !definition.unlisted().is_empty();
-    let look = |client: &mut Client| {
-        let mut findings = Vec::new();
-        findings.extend(row_security::hidden_from_relay(client, config)?);
-        if config.database.time_zone.is_none() {
-            findings.extend(zones::finding(client, definition, Age::of(config.max_age))?);
-        }
-        if tries_values {
-            for finding in check::findings(client, definition, config.max_failures)? {
-                // A quick check reports these findings only as warnings. The table has passed the check that every new
-                // session runs, so the relay can still send some events.
-                let state = if depth == Depth::Quick { State::Warning } else { finding.state };
-                findings.push(Finding { text: format!("table {table}: {}", finding.text), state, ..finding });
-            }
-        }
-
-        let mut indexes = Index::REQUIRED.to_vec();
-        if depth == Depth::Full {
-            let relation = Relation::read(client, table)?;
-            let time_zone = config.database.time_zone.as_deref();
-            findings.extend(installed::findings(client, definition, &relation, time_zone)?);
-            findings.extend(check::status_default(client, definition)?);
-            findings.extend(protect::findings(client, table, &relation)?);
-            if relation.is_partitioned {
-                findings.extend(partition::findings(client, table)?);
-            } else {
-                findings.extend(ids::finding(definition));
-            }
-            findings.extend(index::unguarded(client, definition)?);
-            findings.extend(ids::all_rows(client, definition, &relation)?);
-            indexes.extend(index::optional(client, definition)?);
-        } else {
-            findings.extend(ids::unfinished_rows(client, definition, State::Warning)?);
-        }
-        findings.extend(index::findings(client, table, &indexes)?);
-        Ok(findings)
+    let found = match depth {
+        Depth::Quick => quick(connection, definition, config),
+        Depth::Full => schema_check(connection, definition, config)
+            .and_then(|checked| full(connection, definition, checked, config)),
     };
-    let found = if tries_values { connection.change("", look) } else { connection.ask("", look) };
     found.map_err(|error| failure(WHAT, &error))
+}
+
+/// The result of the schema check.
+pub(super) struct Checked {
+    pub(super) relation: Relation,
+    pub(super) findings: Vec<Finding>,
+}
+
+fn schema_check(
+    connection: &mut Connection<'_>,
+    definition: &TableDefinition,
+    config: &Settings,
+) -> QueryResult<Checked> {
+    let relation = connection.ask("", |client| Relation::read(client, &definition.table))?;
+    let findings = check::findings(connection, definition, &relation, config.max_failures)?;
+    Ok(Checked { relation, findings })
+}
+
+fn quick(
+    connection: &mut Connection<'_>,
+    definition: &TableDefinition,
+    config: &Settings,
+) -> QueryResult<Vec<Finding>> {
+    let mut of_writes = Vec::new();
+    if !definition.unlisted().is_empty() {
+        of_writes = schema_check(connection, definition, config)?.findings;
+    }
+    // The table has passed the check that every new session runs, so the relay can still send some events.
+    for finding in &mut of_writes {
+        finding.state = State::Warning;
+    }
+
+    let mut findings = at_any_depth(connection, definition, of_writes, config)?;
+    let of_indexes =
+        connection.ask("", |client| index::findings(client, &definition.table, &Index::REQUIRED))?;
+    findings.extend(ids::unfinished_rows(connection, definition, State::Warning)?);
+    findings.extend(of_indexes);
+    Ok(findings)
+}
+
+/// Returns the findings of all checks, for a table whose schema check has run.
+pub(super) fn full(
+    connection: &mut Connection<'_>,
+    definition: &TableDefinition,
+    Checked { relation, findings: of_writes }: Checked,
+    config: &Settings,
+) -> QueryResult<Vec<Finding>> {
+    let table = &definition.table;
+    let mut findings = at_any_depth(connection, definition, of_writes, config)?;
+    let time_zone = config.database.time_zone.as_deref();
+    findings.extend(installed::findings(connection, definition, &relation, time_zone)?);
+    findings.extend(check::status_default(connection, definition)?);
+    findings.extend(connection.ask("", |client| protect::findings(client, table, &relation))?);
+    if relation.is_partitioned {
+        findings.extend(partition::findings(connection, table)?);
+    } else {
+        findings.extend(ids::finding(definition));
+    }
+    findings.extend(connection.ask("", |client| index::unguarded(client, definition))?);
+    findings.extend(ids::all_rows(connection, definition, &relation)?);
+
+    let optional = connection.ask("", |client| index::optional(client, definition))?;
+    let indexes = [&Index::REQUIRED[..], &optional].concat();
+    findings.extend(connection.ask("", |client| index::findings(client, table, &indexes))?);
+    Ok(findings)
+}
+
+/// Returns the findings about row security and time zones, followed by those of the schema check.
+fn at_any_depth(
+    connection: &mut Connection<'_>,
+    definition: &TableDefinition,
+    of_writes: Vec<Finding>,
+    config: &Settings,
+) -> QueryResult<Vec<Finding>> {
+    let mut findings =
+        Vec::from_iter(connection.ask("", |client| row_security::hidden_from_relay(client, config))?);
+    if config.database.time_zone.is_none() {
+        let age = Age::of(config.max_age);
+        findings.extend(connection.ask("", |client| zones::finding(client, definition, age))?);
+    }
+    for finding in of_writes {
+        findings.push(Finding { text: format!("table {}: {}", definition.table, finding.text), ..finding });
+    }
+    Ok(findings)
 }

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use postgres::Client;
+use postgres::Row;
 use postgres::error::SqlState;
 
 use super::definition::{Column, OURS, Relation, TableDefinition, column_names};
+use super::trials::Trials;
 use super::{QueryResult, attempt, elsewhere, ids, init_command, no_outbox};
-use crate::config::TableName;
+use crate::config::{Settings, TableName};
 use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Command, Remedy};
 use crate::error::{Error, Kind, Result, item};
@@ -23,6 +24,8 @@ use crate::text::quote_literal;
 /// The column `last_error` must hold at least this many characters, or the relay's marks for possible duplicates may be
 /// cut off.
 const LAST_ERROR_MIN: usize = 64;
+
+const TRYING: &str = "checking which values the table accepts";
 
 const APPEND_FAILS: &str = "the append function and outboxd enqueue fail";
 
@@ -40,10 +43,11 @@ pub(crate) fn complete(connection: &mut Connection<'_>, table: &TableName) -> Re
     if !definition.exists() {
         return Err(elsewhere::not_found(connection, table));
     }
-    // The schema check takes many round trips, so a new session runs it only if the table's definition looks
+    // The schema check takes several round trips, so a new session runs it only if the table's definition looks
     // incomplete.
     if !definition.is_complete() || definition.unlisted().iter().any(|status| status != "SKIPPED") {
-        try_writes(connection, &definition)?;
+        let relation = connection.ask("", |client| Relation::read(client, table));
+        try_writes(connection, &definition, &relation.map_err(|error| failure(TRYING, &error))?)?;
     }
     if definition.is_complete() {
         return Ok(definition);
@@ -55,12 +59,17 @@ pub(crate) fn complete(connection: &mut Connection<'_>, table: &TableName) -> Re
     .with_remedy(Remedy::step("add what is missing with:", init_command(table))))
 }
 
-/// Fails if the table rejects the writes that the relay needs with any value of `max_failures`.
-pub(super) fn try_writes(connection: &mut Connection<'_>, definition: &TableDefinition) -> Result<()> {
-    let found = connection
-        .change("", |client| findings(client, definition, 1))
-        .map_err(|error| failure("checking which values the table accepts", &error))?;
-    refuse(&definition.table, found)
+/// Fails if the table rejects the writes that the relay needs with any value of `max_failures`. Returns the warnings
+/// that apply with the default value.
+pub(super) fn try_writes(
+    connection: &mut Connection<'_>,
+    definition: &TableDefinition,
+    relation: &Relation,
+) -> Result<Vec<Finding>> {
+    let found = findings(connection, definition, relation, Settings::defaults().max_failures)
+        .map_err(|error| failure(TRYING, &error))?;
+    refuse(&definition.table, found.iter().cloned())?;
+    Ok(found)
 }
 
 /// Fails with one combined error if any of `findings` is an error.
@@ -163,13 +172,13 @@ enum Obstacle {
     Domain,
 }
 
-/// Returns a finding for each write that the table would reject. Runs in the caller's transaction.
+/// Returns a finding for each write that the table would reject.
 pub(super) fn findings(
-    client: &mut Client,
+    connection: &mut Connection<'_>,
     definition: &TableDefinition,
+    relation: &Relation,
     max_failures: u32,
 ) -> QueryResult<Vec<Finding>> {
-    let relation = Relation::read(client, &definition.table)?;
     let table = quoted_table(&relation.table);
     let mut findings = Vec::new();
     if let Some(finding) = relation.finding() {
@@ -178,9 +187,9 @@ pub(super) fn findings(
 
     let writes = writes(definition, max_failures);
     for column in &definition.columns {
-        findings.extend(of_column(client, &relation, column, &writes)?);
+        findings.extend(of_column(connection, relation, column, &writes)?);
     }
-    findings.extend(of_constraints(client, &relation, definition, &writes)?);
+    findings.extend(of_constraints(connection, relation, definition, &writes)?);
     if definition.last_error_max() < LAST_ERROR_MIN {
         findings.push(Finding::warning(
             "columns",
@@ -192,7 +201,7 @@ pub(super) fn findings(
         ));
     }
 
-    let update = attempt(client, &render(sql::check::UPDATE, &[("table", &table)]), values![])?;
+    let update = attempt(connection, "", &render(sql::check::UPDATE, &[("table", &table)]), values![])?;
     let is_about_identity = |error: &postgres::Error| error.as_db_error().is_some_and(lacks_replica_identity);
     if let Some(error) = update.err().filter(is_about_identity) {
         let what = "the table is in a publication but has no usable replica identity, so PostgreSQL rejects \
@@ -205,14 +214,16 @@ pub(super) fn findings(
 
 /// Returns a warning if the default of the column `status` is a status that the relay never claims.
 pub(super) fn status_default(
-    client: &mut Client,
+    connection: &mut Connection<'_>,
     definition: &TableDefinition,
 ) -> QueryResult<Option<Finding>> {
     let Some(Column { default: Some(default), base, .. }) = definition.column("status") else {
         return Ok(None);
     };
     let question = render(sql::check::STATUS, &[("default", default), ("type", base)]);
-    let Some(row) = attempt(client, &question, values![])?.unwrap_or_default().pop() else { return Ok(None) };
+    let Some(row) = attempt(connection, "", &question, values![])?.unwrap_or_default().pop() else {
+        return Ok(None);
+    };
     let table = &definition.table;
     let status: &str = row.try_get("status")?;
     Ok(Some(Finding::warning(
@@ -228,16 +239,22 @@ pub(super) fn status_default(
 }
 
 fn of_column(
-    client: &mut Client,
+    connection: &mut Connection<'_>,
     relation: &Relation,
     column: &Column,
     writes: &[Write],
 ) -> QueryResult<Vec<Finding>> {
+    let fits = Vec::from_iter(writes.iter().map(|write| fit(column, write)));
+    let casts = Trials::run(connection, fits.iter().filter_map(|fit| fit.as_ref().ok()?.as_deref()))?;
     let mut refused = BTreeMap::<_, Vec<_>>::new();
-    for write in writes {
-        if let Some(obstacle) = obstacle(client, column, write)? {
-            refused.entry(obstacle).or_default().push(write);
-        }
+    for (write, fit) in writes.iter().zip(fits) {
+        let obstacle = match fit.map(|cast| casts.error(&cast?)) {
+            Err(obstacle) => obstacle,
+            Ok(Some(&SqlState::INVALID_TEXT_REPRESENTATION)) => Obstacle::Enum,
+            Ok(Some(&SqlState::CHECK_VIOLATION | &SqlState::NOT_NULL_VIOLATION)) => Obstacle::Domain,
+            Ok(_) => continue,
+        };
+        refused.entry(obstacle).or_default().push(write);
     }
 
     let Column { name, declared, .. } = column;
@@ -282,19 +299,21 @@ fn of_column(
     Ok(findings)
 }
 
-fn obstacle(client: &mut Client, column: &Column, write: &Write) -> QueryResult<Option<Obstacle>> {
+/// Fails if the catalog shows that `column` rejects `write`. If only the column's enum or domain can tell, returns the
+/// statement that tries the value.
+fn fit(column: &Column, write: &Write) -> std::result::Result<Option<String>, Obstacle> {
     let is_given = matches!(column.name.as_str(), "event_type" | "payload");
     let value = match write.value(column) {
         None if write.need != Need::Append => return Ok(None),
-        None if is_given => return Ok(column.is_generated.then_some(Obstacle::Generated)),
-        None if column.is_generated || column.default.is_some() => return Ok(None),
-        None if column.is_not_null || column.name == "id" => return Ok(Some(Obstacle::NoDefault)),
+        None if is_given && column.is_generated => return Err(Obstacle::Generated),
+        None if is_given || column.is_generated || column.default.is_some() => return Ok(None),
+        None if column.is_not_null || column.name == "id" => return Err(Obstacle::NoDefault),
         None => None,
-        Some(_) if column.is_generated => return Ok(Some(Obstacle::Generated)),
-        Some(None) if column.is_not_null => return Ok(Some(Obstacle::NotNull)),
+        Some(_) if column.is_generated => return Err(Obstacle::Generated),
+        Some(None) if column.is_not_null => return Err(Obstacle::NotNull),
         // Compare the length here, because a cast would truncate the text without an error.
         Some(Some(text)) if column.length.is_some_and(|length| length < text.len()) => {
-            return Ok(Some(Obstacle::Length));
+            return Err(Obstacle::Length);
         }
         Some(value) => value,
     };
@@ -303,46 +322,52 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> QueryResult<
     }
 
     let value = value.map_or("null".into(), quote_literal);
-    let cast = render(sql::check::VALUE, &[("value", &value), ("type", &column.declared)]);
-    let refused = attempt(client, &cast, values![])?.err();
-    Ok(refused.as_ref().and_then(postgres::Error::as_db_error).and_then(|error| match *error.code() {
-        SqlState::INVALID_TEXT_REPRESENTATION => Some(Obstacle::Enum),
-        SqlState::CHECK_VIOLATION | SqlState::NOT_NULL_VIOLATION => Some(Obstacle::Domain),
-        _ => None,
-    }))
+    Ok(Some(render(sql::check::VALUE, &[("value", &value), ("type", &column.declared)])))
 }
 
-/// Returns a finding for each constraint that rejects a write. Columns with unknown values are tried once with nulls
-/// and once with sample values, and a write counts as rejected only if both tries fail.
+/// Returns each write that a constraint applies to, with the statement that is true if the constraint rejects it.
+/// Columns with unknown values are tried once with nulls and once with sample values, and a write counts as rejected
+/// only if both tries fail.
+fn trials_of<'a>(
+    constraint: &Row,
+    definition: &TableDefinition,
+    all: &'a [Write],
+) -> QueryResult<Vec<(&'a Write, String)>> {
+    let names: Vec<&str> = constraint.try_get("columns")?;
+    let condition: &str = constraint.try_get("condition")?;
+    let columns: Vec<_> = names.iter().filter_map(|name| definition.column(name)).collect();
+    let applies = |write: &&Write| {
+        write.need == Need::Append || columns.iter().any(|column| write.value(column).is_some())
+    };
+    let with_trial = |write: &'a Write| {
+        let nulls = write.row(&columns, |_| "null");
+        let samples = write.row(&columns, |column| if column.is_time() { "'now'" } else { "'1'" });
+        (write, render(sql::check::ROW, &[("condition", condition), ("first", &nulls), ("second", &samples)]))
+    };
+    Ok(all.iter().filter(applies).map(with_trial).collect())
+}
+
+/// Returns a finding for each constraint that rejects a write.
 fn of_constraints(
-    client: &mut Client,
+    connection: &mut Connection<'_>,
     relation: &Relation,
     definition: &TableDefinition,
     all: &[Write],
 ) -> QueryResult<Vec<Finding>> {
-    let mut findings = Vec::new();
     let table = quoted_table(&relation.table);
-    for row in client.rows(sql::check::CONSTRAINTS, values![table = &table])? {
-        let names: Vec<&str> = row.try_get("columns")?;
-        let condition: String = row.try_get("condition")?;
-        let columns: Vec<_> = names.iter().filter_map(|name| definition.column(name)).collect();
-        let applies = |write: &&Write| {
-            write.need == Need::Append || columns.iter().any(|column| write.value(column).is_some())
-        };
-        let mut refused = Vec::new();
-        for write in all.iter().filter(applies) {
-            let nulls = write.row(&columns, |_| "null");
-            let samples = write.row(&columns, |column| if column.is_time() { "'now'" } else { "'1'" });
-            let values = [("condition", condition.as_str()), ("first", &nulls), ("second", &samples)];
-            // An error proves nothing about the constraint: the sample may not fit the column's type, or the role may
-            // lack a privilege.
-            let answer = attempt(client, &render(sql::check::ROW, &values), values![])?.unwrap_or_default();
-            let Some(verdict) = answer.first() else { continue };
-            if verdict.try_get("refuses")? {
-                refused.push(write);
-            }
-        }
+    let rows = connection.ask("", |client| client.rows(sql::check::CONSTRAINTS, values![table = &table]))?;
+    let tried = rows.iter().map(|row| trials_of(row, definition, all)).collect::<QueryResult<Vec<_>>>()?;
+    let trials = Trials::run(connection, tried.iter().flatten().map(|(_, trial)| trial.as_str()))?;
 
+    let mut findings = Vec::new();
+    for (row, tried) in rows.iter().zip(tried) {
+        // An error proves nothing about the constraint: the sample may not fit the column's type, or the role may lack
+        // a privilege.
+        let refused = tried.into_iter().filter(|(_, trial)| trials.is_true(trial));
+        let refused = Vec::from_iter(refused.map(|(write, _)| write));
+
+        let names: Vec<&str> = row.try_get("columns")?;
+        let condition: &str = row.try_get("condition")?;
         let name: &str = row.try_get("name")?;
         let child: Option<&str> = row.try_get("child")?;
         let owner = child.unwrap_or(&table);

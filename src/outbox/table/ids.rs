@@ -1,14 +1,13 @@
 //! Checks a table whose row ids can repeat or be null. The relay finds a row by its id alone, so it cannot send a row
 //! with a duplicate or null id.
 
-use postgres::Client;
-
 use super::definition::{Relation, TableDefinition};
-use super::{QueryResult, attempt_after};
+use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::Kind;
 use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Command, Remedy};
+use crate::outbox::connect::connection::Connection;
 use crate::outbox::sql::{self, quoted_table, render, values};
 
 /// The steps that separate two rows with one id, after `init` has advanced the sequence.
@@ -45,7 +44,7 @@ pub(super) fn finding(definition: &TableDefinition) -> Option<Finding> {
 /// `pg_restore --clean` drops a table's constraints first. If the dump lacks the guard, the table then cannot be
 /// dropped, gets its rows twice, and cannot have its primary key back. So that loss shows repeated ids without a scan.
 pub(super) fn all_rows(
-    client: &mut Client,
+    connection: &mut Connection<'_>,
     definition: &TableDefinition,
     relation: &Relation,
 ) -> QueryResult<Vec<Finding>> {
@@ -59,13 +58,13 @@ pub(super) fn all_rows(
             no restore, give the table a primary key on id";
         return Ok(vec![Finding::error("events", Kind::Configuration, what).with_remedy(remedy)]);
     }
-    unfinished_rows(client, definition, State::Error(Kind::Configuration))
+    unfinished_rows(connection, definition, State::Error(Kind::Configuration))
 }
 
 /// Returns the findings about the unfinished rows whose id is null or shared with another row. A shared id gets the
 /// state `if_shared`, because it is no error for a relay, which can still send the other events.
 pub(super) fn unfinished_rows(
-    client: &mut Client,
+    connection: &mut Connection<'_>,
     definition: &TableDefinition,
     if_shared: State,
 ) -> QueryResult<Vec<Finding>> {
@@ -75,7 +74,7 @@ pub(super) fn unfinished_rows(
     let table = &definition.table;
     let question = render(sql::table::BAD_IDS, &[("table", &quoted_table(table))]);
     // An error is ignored here, because another check reports that the role may not read the table.
-    let found = attempt_after(client, sql::session::BY_INDEX, &question, values![])?.unwrap_or_default();
+    let found = attempt(connection, sql::session::BY_INDEX, &question, values![])?.unwrap_or_default();
 
     let mut findings = Vec::new();
     for row in found {

@@ -1,14 +1,16 @@
 //! Compares the SQL functions in the database with those that `init` creates, and says what is wrong with them. This
 //! file only reads.
 
-use postgres::Client;
+use postgres::{Client, Row};
 
 use super::definition::{Relation, TableDefinition};
 use super::function::{FINGERPRINTS, Function};
-use super::{QueryResult, attempt_after, init_command, zones};
+use super::{QueryResult, attempt, init_command, zones};
+use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::item;
 use crate::error::remedy::{Remedy, ShellCommand};
+use crate::outbox::connect::connection::Connection;
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
 
 /// How the body of a function in the database relates to the one that `init` would create.
@@ -28,6 +30,7 @@ pub(super) enum Body {
 
 /// One of outboxd's functions, as the database has it.
 pub(super) struct Installed {
+    pub(super) function: Function,
     pub(super) body: Body,
     /// This is true if the function inserts events without locking their keys.
     pub(super) loses_order: bool,
@@ -35,32 +38,49 @@ pub(super) struct Installed {
     pub(super) lacking_zone: Option<String>,
     pub(super) has_trigger: bool,
     name: String,
+    /// The signature of an application's function that a call of this one could reach instead.
+    overload: Option<String>,
 }
 
 impl Installed {
+    /// Reads all `functions`, and returns them in the same order.
     pub(super) fn read(
         client: &mut Client,
-        function: Function,
+        functions: &[Function],
         definition: &TableDefinition,
         relation: &Relation,
         time_zone: Option<&str>,
-    ) -> QueryResult<Self> {
+    ) -> QueryResult<Vec<Self>> {
         let table = &relation.table;
+        let signatures = Vec::from_iter(functions.iter().map(|function| function.signature(table)));
+        let values = values![signatures, table = quoted_table(table)];
+        let rows = client.rows(&with_parts(sql::functions::STATES), values)?;
+        let read = |(&function, row)| Self::of(function, row, definition, table, time_zone);
+        functions.iter().zip(&rows).map(read).collect()
+    }
+
+    fn of(
+        function: Function,
+        row: &Row,
+        definition: &TableDefinition,
+        table: &TableName,
+        time_zone: Option<&str>,
+    ) -> QueryResult<Self> {
         let name = function.name(table);
         let needed_zone = time_zone.filter(|_| function.inserts() && zones::concern_appends(definition));
-        let values = values![signature = function.signature(table), table = quoted_table(table)];
-        let Some(row) = client.rows(&with_parts(sql::functions::STATE), values)?.pop() else {
-            let lacking_zone = needed_zone.map(Into::into);
+        let Some(source) = row.try_get("body")? else {
             return Ok(Self {
+                function,
                 body: Body::Missing,
                 loses_order: false,
-                lacking_zone,
+                lacking_zone: needed_zone.map(Into::into),
                 has_trigger: false,
                 name,
+                overload: None,
             });
         };
 
-        let body = if function.has_body(row.try_get("body")?, table, definition.payload()) {
+        let body = if function.has_body(source, table, definition.payload()) {
             Body::Current
         } else if let Some(other) = row.try_get("other_table")? {
             Body::OfTable(other)
@@ -75,11 +95,13 @@ impl Installed {
         let own_zone: Option<&str> = row.try_get("time_zone")?;
         let is_own = |zone: &&str| own_zone.is_some_and(|own| own.eq_ignore_ascii_case(zone));
         Ok(Self {
+            function,
             body,
             loses_order: function.inserts() && !locks_key,
             lacking_zone: needed_zone.filter(|zone| !is_own(zone)).map(Into::into),
             has_trigger: row.try_get("has_trigger")?,
             name,
+            overload: row.try_get("overload")?,
         })
     }
 
@@ -135,47 +157,43 @@ impl Installed {
 /// Returns a finding for each function that is not as `init` would leave it. The finding is an error if the function
 /// changes the order or the times of this table's events.
 pub(super) fn findings(
-    client: &mut Client,
+    connection: &mut Connection<'_>,
     definition: &TableDefinition,
     relation: &Relation,
     time_zone: Option<&str>,
 ) -> QueryResult<Vec<Finding>> {
     let init = init_command(&definition.table);
+    let functions = Vec::from_iter(Function::all(definition.payload()));
+    let all =
+        connection.ask("", |client| Installed::read(client, &functions, definition, relation, time_zone))?;
     let mut findings = Vec::new();
-    for function in Function::all(definition.payload()) {
-        let installed = Installed::read(client, function, definition, relation, time_zone)?;
+    for installed in &all {
         let Some(finding) = installed.finding(definition, &init) else { continue };
         let appends_here = matches!(installed.body, Body::Current | Body::Outdated | Body::Edited);
         let is_harmful = appends_here
-            && (installed.lacking_zone.is_some() || (installed.loses_order && has_keys(client, definition)?));
+            && (installed.lacking_zone.is_some()
+                || (installed.loses_order && has_keys(connection, definition)?));
         findings.push(finding.fatal_if(is_harmful));
     }
-    findings.extend(overload(client, relation)?);
+    findings.extend(overload(&all));
     Ok(findings)
 }
 
 /// Returns true if the table's recent events have ordering keys. A role that may not read the table sees none.
-fn has_keys(client: &mut Client, definition: &TableDefinition) -> QueryResult<bool> {
+fn has_keys(connection: &mut Connection<'_>, definition: &TableDefinition) -> QueryResult<bool> {
     let has_id_index = definition.capabilities().has_id_index.to_string();
     let values = [("table", &*quoted_table(&definition.table)), ("has_id_index", &has_id_index)];
     let question = render(sql::functions::HAS_KEYS, &values);
-    let rows = attempt_after(client, sql::session::BY_INDEX, &question, values![])?.unwrap_or_default();
+    let rows = attempt(connection, sql::session::BY_INDEX, &question, values![])?.unwrap_or_default();
     rows.first().map_or(Ok(false), |row| row.try_get(0))
 }
 
 /// Returns a warning if the application has a function of its own with the same name as the append function.
-fn overload(client: &mut Client, relation: &Relation) -> QueryResult<Option<Finding>> {
-    let ours = Function::Append.signature(&relation.table);
-    let rows = client.rows(sql::functions::OVERLOAD, values![signature = &ours])?;
-    let Some(row) = rows.first() else { return Ok(None) };
-    let theirs: &str = row.try_get("signature")?;
+fn overload(all: &[Installed]) -> Option<Finding> {
+    let theirs = all.iter().find(|installed| installed.function == Function::Append)?.overload.as_ref()?;
     let what = format!(
         "function {theirs} has the same name as outboxd's append function, so a call may be ambiguous \
          or reach the wrong one"
     );
-    Ok(Some(Finding::warning(
-        item::APPEND,
-        what,
-        "rename the application's function, and update its callers",
-    )))
+    Some(Finding::warning(item::APPEND, what, "rename the application's function, and update its callers"))
 }

@@ -14,6 +14,7 @@ pub(crate) mod protect;
 pub(crate) mod row_security;
 pub(crate) mod schema;
 pub(super) mod sequence;
+mod trials;
 mod wait;
 pub(super) mod zones;
 
@@ -23,36 +24,43 @@ use crate::config::TableName;
 use crate::error::remedy::{Command, Remedy, ShellCommand};
 use crate::error::{Error, Kind};
 use crate::outbox::connect::cause::Cause;
+use crate::outbox::connect::connection::Connection;
 use crate::outbox::sql::{self, ClientExt, Values};
 use crate::shell;
 
 pub(crate) use crate::outbox::connect::connection::QueryResult;
 
-/// Runs a read-only statement that may fail, and keeps the transaction usable. The inner error is the server's answer
-/// to the statement. The outer error means that the server or the session failed, which says nothing about the table.
+/// Asks a question that may fail. The inner error is the server's answer to the statement. The outer error means that
+/// the server or the session failed, which says nothing about the table.
 pub(crate) fn attempt(
-    client: &mut Client,
-    statement: &str,
-    parameters: Values<'_>,
-) -> QueryResult<QueryResult<Vec<Row>>> {
-    attempt_after(client, "", statement, parameters)
-}
-
-/// Works like [`attempt`]. The settings in `setup` apply to this statement only.
-fn attempt_after(
-    client: &mut Client,
+    connection: &mut Connection<'_>,
     setup: &str,
     statement: &str,
     parameters: Values<'_>,
 ) -> QueryResult<QueryResult<Vec<Row>>> {
-    client.batch_execute(&[sql::check::BEGIN, setup].join(";\n"))?;
-    match client.rows(statement, parameters) {
+    as_answer(connection.ask(setup, |client| client.rows(statement, parameters)))
+}
+
+/// Works like [`attempt`] within the caller's transaction, which stays usable. That takes two more round trips.
+fn attempt_in_savepoint(
+    client: &mut Client,
+    statement: &str,
+    parameters: Values<'_>,
+) -> QueryResult<QueryResult<Vec<Row>>> {
+    client.batch_execute(sql::check::BEGIN)?;
+    let answer = as_answer(client.rows(statement, parameters))?;
+    client.batch_execute(sql::check::END)?;
+    Ok(answer)
+}
+
+fn as_answer(result: QueryResult<Vec<Row>>) -> QueryResult<QueryResult<Vec<Row>>> {
+    match result {
         Err(error)
             if matches!(Cause::of(&error), Cause::Resources | Cause::Contention | Cause::Interrupted) =>
         {
             Err(error)
         }
-        answer => client.batch_execute(sql::check::END).map(|()| answer),
+        answer => Ok(answer),
     }
 }
 

@@ -8,6 +8,7 @@ use super::index::IndexAction;
 use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
+use crate::outbox::connect::connection::Connection;
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
 use crate::text::quote_literal;
 
@@ -40,7 +41,7 @@ pub(super) fn index(
     }
 }
 
-pub(super) fn findings(client: &mut Client, table: &TableName) -> QueryResult<Vec<Finding>> {
+pub(super) fn findings(connection: &mut Connection<'_>, table: &TableName) -> QueryResult<Vec<Finding>> {
     let quoted = quoted_table(table);
     let mut findings = Vec::new();
     let mut warn = |what: String, remedy: &str| {
@@ -52,7 +53,9 @@ pub(super) fn findings(client: &mut Client, table: &TableName) -> QueryResult<Ve
         let explain =
             render(sql::partition::HOLDING, &[("table", &quoted), ("value", &quote_literal(status))]);
         // An error is ignored here, because other checks report a missing privilege or enum label.
-        let Some(row) = attempt(client, &explain, values![])?.unwrap_or_default().pop() else { continue };
+        let Some(row) = attempt(connection, "", &explain, values![])?.unwrap_or_default().pop() else {
+            continue;
+        };
         let plan: &str = row.try_get(0)?;
         if !plan.contains("Relation Name") {
             warn(
@@ -64,7 +67,9 @@ pub(super) fn findings(client: &mut Client, table: &TableName) -> QueryResult<Ve
         }
     }
 
-    let row = client.row(&with_parts(sql::partition::PROBLEMS), values![table = &quoted, plans])?;
+    let row = connection.ask("", |client| {
+        client.row(&with_parts(sql::partition::PROBLEMS), values![table = &quoted, plans])
+    })?;
     if let Some(name) = row.try_get::<_, Option<&str>>("ranged")? {
         let what =
             format!("dropping a range partition, such as {name}, also deletes the unsent events in it");

@@ -3,7 +3,7 @@
 
 use postgres::{Client, Row};
 
-use super::{QueryResult, attempt};
+use super::{QueryResult, attempt_in_savepoint};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::remedy::Command;
@@ -50,7 +50,7 @@ pub(crate) fn hidden_from(
 
     // A policy that raises an error counts as hiding all rows. For example, it may read a setting that only the
     // application's sessions have.
-    let finds_none = match attempt(client, &hides_all, values![table = &quoted])? {
+    let finds_none = match attempt_in_savepoint(client, &hides_all, values![table = &quoted])? {
         Ok(rows) => is_true(rows),
         Err(_) => true,
     };
@@ -78,7 +78,7 @@ fn filtering(client: &mut Client, table: &str, commands: &[&str]) -> QueryResult
     };
     let passes =
         render(sql::row_security::PASSES, &[("policies", row.try_get("condition")?), ("table", table)]);
-    let allows_all = attempt(client, &passes, values![])?.is_ok_and(is_true);
+    let allows_all = attempt_in_savepoint(client, &passes, values![])?.is_ok_and(is_true);
     Ok(if allows_all { None } else { Some(row) })
 }
 

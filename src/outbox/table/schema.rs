@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use postgres::Client;
 use postgres::error::SqlState;
 
+use super::advice::{self, Checked, Depth};
 use super::ddl::{self, Index};
 use super::definition::{Relation, TableDefinition};
 use super::function::{self, Function};
@@ -25,6 +26,7 @@ use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::connection::Connection;
 use crate::outbox::connect::failure::{failure, failure_needing};
 use crate::outbox::connect::opener::SessionOpener;
+use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 use crate::shell;
 
@@ -107,7 +109,7 @@ pub fn notify_sql(table: &TableName) -> String {
 /// existing table is not an outbox. Also fails if the table has deadlines without a time zone and `time_zone` is not
 /// set, if the functions' names belong to another outbox, or if another session blocks `init` for over an hour.
 pub fn init_with(settings: &Settings) -> Result<Initialised> {
-    apply(&settings.database, false, Caller::Application)
+    Ok(apply(&settings.database, false, Caller::Application)?.outcome)
 }
 
 /// Works like [`init_with`], and adds the trigger that notifies relays of commits. Do not use it if writers use
@@ -116,10 +118,38 @@ pub fn init_with(settings: &Settings) -> Result<Initialised> {
 /// # Errors
 /// Fails in the same cases as [`init_with`].
 pub fn init_notify_with(settings: &Settings) -> Result<Initialised> {
-    apply(&settings.database, true, Caller::Application)
+    Ok(apply(&settings.database, true, Caller::Application)?.outcome)
 }
 
-pub(crate) fn apply(database: &Database, notifies: bool, caller: Caller) -> Result<Initialised> {
+/// An `init` that has ended. Its session is still open, and keeps another `init` waiting until this value is dropped.
+pub(crate) struct Applied {
+    pub(crate) outcome: Initialised,
+    session: DatabaseSession,
+    /// What `init` has learnt about the table, unless it has then changed the table.
+    known: Option<(TableDefinition, Checked)>,
+}
+
+impl Applied {
+    /// Returns the names of this database's migration tools that can drop the table in spite of its guard.
+    pub(crate) fn cascading_tools(&mut self) -> Result<Option<String>> {
+        self.session.ask("looking for migration tools", |client| {
+            client.value(sql::protect::CASCADING_TOOLS, values![])
+        })
+    }
+
+    /// Returns the findings of all checks of the table, for a relay on `database` whose other settings are the defaults.
+    pub(crate) fn findings(self, database: &Database) -> Result<Vec<Finding>> {
+        let Self { mut session, known, .. } = self;
+        let settings = Settings { database: database.clone(), ..Settings::defaults() };
+        session.on_connection(advice::WHAT, move |connection| match known {
+            Some((definition, checked)) => advice::full(connection, &definition, checked, &settings)
+                .map_err(|error| failure(advice::WHAT, &error)),
+            None => advice::findings(connection, &settings, Depth::Full),
+        })
+    }
+}
+
+pub(crate) fn apply(database: &Database, notifies: bool, caller: Caller) -> Result<Applied> {
     let mut session = match SessionOpener::default().open_with_pooler_marker(database) {
         // A pooler may reject the marker. `prepare_session` then finds that the session has no marker, and reports the
         // pooler.
@@ -127,13 +157,17 @@ pub(crate) fn apply(database: &Database, notifies: bool, caller: Caller) -> Resu
         opened => opened?,
     };
     let database = database.clone();
-    session.on_connection_for(INIT_MAX, "init", move |connection| {
-        let done = Init { connection, table: &database.table, notifies, caller }.run(&database)?;
-        if done == Initialised::Created {
+    let (outcome, known) = session.on_connection_for(INIT_MAX, "init", move |connection| {
+        let mut init = Init { connection, table: &database.table, notifies, caller };
+        init.prepare_session()?;
+        let (definition, checked) = init.examine(&database)?;
+        let outcome = init.complete(&definition, &checked.relation, &database)?;
+        if outcome == Initialised::Created {
             elsewhere::warn_of_second(connection, &database.table);
         }
-        Ok(done)
-    })
+        Ok((outcome, (outcome == Initialised::Unchanged).then_some((definition, checked))))
+    })?;
+    Ok(Applied { outcome, session, known })
 }
 
 /// Drops the invalid index that an interrupted build has left, if any. Then builds the index, if `action` says so.
@@ -196,26 +230,42 @@ struct Init<'a, 'c> {
 }
 
 impl Init<'_, '_> {
-    fn run(&mut self, database: &Database) -> Result<Initialised> {
+    /// Reads the table, and fails if it cannot be made an outbox.
+    fn examine(&mut self, database: &Database) -> Result<(TableDefinition, Checked)> {
         let table = self.table;
-        self.prepare_session()?;
         let definition = TableDefinition::read(self.connection, table)?;
-        let relation = self.retry_on_lock_timeout(|client| Relation::read(client, table))?;
+        let relation = self.connection.ask("", |client| Relation::read(client, table));
+        let relation = relation.map_err(|error| init_failure(table, &error))?;
         check::refuse(table, relation.finding())?;
+
+        let mut findings = Vec::new();
         if definition.exists() {
-            check::try_writes(self.connection, &definition)?;
+            findings = check::try_writes(self.connection, &definition, &relation)?;
             zones::require_known(self.connection, &definition, database, Age::Unlimited)?;
         }
-        let indexes = self.indexes_to_build(&definition, &relation)?;
+        Ok((definition, Checked { relation, findings }))
+    }
+
+    /// Creates the table, or adds what it lacks.
+    fn complete(
+        &mut self,
+        definition: &TableDefinition,
+        relation: &Relation,
+        database: &Database,
+    ) -> Result<Initialised> {
+        let table = self.table;
+        let indexes = self.indexes_to_build(definition, relation)?;
         if indexes.contains(&Index::Keys) && definition.column("ordering_key").is_some() {
             self.refuse_long_keys()?;
         }
         let FunctionChanges { required, upgrades } =
-            self.function_changes(&definition, &relation, database.time_zone.as_deref())?;
-        let changes = [self.table_changes(&definition, &relation)?, required].concat();
+            self.function_changes(definition, relation, database.time_zone.as_deref())?;
+        let changes = [self.table_changes(definition, relation)?, required].concat();
 
-        // PostgreSQL runs the statements of one `batch_execute` in a single transaction.
-        self.retry_on_lock_timeout(|client| client.batch_execute(&changes.join("\n")))?;
+        if !changes.is_empty() {
+            // PostgreSQL runs the statements of one `batch_execute` in a single transaction.
+            self.retry_on_lock_timeout(|client| client.batch_execute(&changes.join("\n")))?;
+        }
         let mut is_upgraded = false;
         for statement in &upgrades {
             is_upgraded |= self.retry_on_lock_timeout(|client| upgrade(client, statement))?;
@@ -236,19 +286,17 @@ impl Init<'_, '_> {
                 self.retry_on_lock_timeout(|client| upgrade(client, &ddl::autovacuum(&relation.table)))?;
         }
         for index in indexes {
-            is_changed |= self.retry_on_lock_timeout(|client| build_index(client, &relation, index))?;
+            is_changed |= self.retry_on_lock_timeout(|client| build_index(client, relation, index))?;
         }
         if self.caller == Caller::Command {
             // This check comes last, because its remedy needs the advanced sequence, and its query needs the indexes.
-            self.refuse_repeated_ids(&definition, &relation)?;
+            self.refuse_repeated_ids(definition, relation)?;
         }
         Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
     }
 
     fn refuse_repeated_ids(&mut self, definition: &TableDefinition, relation: &Relation) -> Result<()> {
-        let findings = self
-            .connection
-            .ask("", |client| ids::all_rows(client, definition, relation))
+        let findings = ids::all_rows(self.connection, definition, relation)
             .map_err(|error| failure("looking for repeated ids", &error))?;
         match findings.iter().find_map(Finding::to_error) {
             Some(error) => Err(error),
@@ -282,9 +330,10 @@ impl Init<'_, '_> {
         let name = quoted_table(self.table);
         let started = Instant::now();
         let lock = |client: &mut Client| client.value::<bool>(sql::init::LOCK, values![table = &name]);
-        if !self.retry_on_lock_timeout(lock)? {
-            log::info!("init waits for another outboxd init on table {}", self.table);
+        if self.retry_on_lock_timeout(lock)? {
+            return Ok(());
         }
+        log::info!("init waits for another outboxd init on table {}", self.table);
         while !self.retry_on_lock_timeout(lock)? {
             if started.elapsed() > WAIT_MAX {
                 let what =
@@ -351,11 +400,14 @@ impl Init<'_, '_> {
         let table = &relation.table;
         let payload = definition.payload();
         let is_command = self.caller == Caller::Command;
+        let functions =
+            Vec::from_iter(Function::all(payload).chain(self.notifies.then_some(Function::Notify)));
+        let all = self.retry_on_lock_timeout(|client| {
+            Installed::read(client, &functions, definition, relation, time_zone)
+        })?;
         let mut changes = FunctionChanges::default();
-        for function in Function::all(payload).chain(self.notifies.then_some(Function::Notify)) {
-            let installed = self.retry_on_lock_timeout(|client| {
-                Installed::read(client, function, definition, relation, time_zone)
-            })?;
+        for installed in all {
+            let function = installed.function;
             let finding = installed.finding(definition, &self.command("init"));
             let may_change = is_command || installed.body == Body::Missing;
             // The function of another outbox stops an application too, whose events would go into the wrong table.
@@ -402,11 +454,9 @@ impl Init<'_, '_> {
     /// Runs `work`. After a lock timeout or a deadlock, waits for the transactions that use the table and tries again,
     /// for up to `WAIT_MAX`.
     fn retry_on_lock_timeout<T>(&mut self, work: impl Fn(&mut Client) -> QueryResult<T>) -> Result<T> {
-        let what = format!("init of table {}", self.table);
+        let table = self.table;
         let started = Instant::now();
-        let remedy = "run init as the role that owns the table and its functions, or as a role that may create a \
-             new table in its schema";
-        let failed = |error| failure_needing(&what, &error, remedy);
+        let failed = |error| init_failure(table, &error);
         let blocked = [Some(&SqlState::LOCK_NOT_AVAILABLE), Some(&SqlState::T_R_DEADLOCK_DETECTED)];
         loop {
             let client = self.connection.client().map_err(failed)?;
@@ -418,4 +468,10 @@ impl Init<'_, '_> {
             }
         }
     }
+}
+
+fn init_failure(table: &TableName, error: &postgres::Error) -> Error {
+    let remedy = "run init as the role that owns the table and its functions, or as a role that may create a new \
+        table in its schema";
+    failure_needing(&format!("init of table {table}"), error, remedy)
 }

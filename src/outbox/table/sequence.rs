@@ -90,16 +90,13 @@ pub(crate) fn read(client: &mut Client, table: &TableName) -> QueryResult<Option
     let mut behind = None;
     let mut advance = None;
     if is_readable && !falls {
-        let end_sql = render(sql::sequence::END, &[("sequence", &name), ("id_bytes", &id_bytes.to_string())]);
-        if let Some(answer) = client.rows(&end_sql, values![])?.pop() {
-            near_end = Some(answer.try_get("last_value")?);
-        }
         let behind_sql = render(sql::sequence::BEHIND, &[("sequence", &name), ("table", &table)]);
-        if let Some(answer) = client.rows(&behind_sql, values![])?.pop() {
-            if answer.try_get("has_room")? {
-                advance = Some(render(sql::sequence::ADVANCE, &[("behind", &behind_sql), ("table", &table)]));
-            }
-            behind = Some(answer.try_get("highest")?);
+        let parts = [("sequence", &*name), ("id_bytes", &id_bytes.to_string()), ("behind", &behind_sql)];
+        let state = client.row(&render(sql::sequence::STATE, &parts), values![])?;
+        near_end = state.try_get("near_end")?;
+        behind = state.try_get("highest")?;
+        if state.try_get::<_, Option<bool>>("has_room")? == Some(true) {
+            advance = Some(render(sql::sequence::ADVANCE, &[("behind", &behind_sql), ("table", &table)]));
         }
     }
 

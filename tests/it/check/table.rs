@@ -49,6 +49,17 @@ fn check_warns_of_missing_indexes_and_of_a_constraint_that_rejects_a_status() {
     told.is("plan", "ok", &["query uses the index"]);
 }
 
+/// The made-up values are tried as a set, and the sample for a column of type uuid makes that set fail.
+#[test]
+fn a_constraint_that_cannot_be_tried_hides_no_finding_about_another() {
+    let mut world = World::new();
+    world.sql(
+        "alter table event_outbox add tenant uuid not null, add check (tenant is not null or status <> 'DEAD'),
+            add constraint few check (status <> 'SKIPPED')",
+    );
+    Told::of(&world, &[]).ends(0).is("status", "warning", &["accept SKIPPED (", "drop constraint few"]);
+}
+
 #[test]
 fn check_suggests_no_sql_for_a_constraint_that_the_server_writes_on_several_lines() {
     let mut world = World::new();

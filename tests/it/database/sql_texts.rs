@@ -113,6 +113,7 @@ const SAMPLES: Texts = &[
     ("table_name", "'event_outbox'"),
     ("tables", "source::tables"),
     ("time_zone", "default"),
+    ("trials", "(select true), (select false)"),
     ("type", "text"),
     ("up_to", "<="),
     ("value", "'x'"),
