@@ -15,6 +15,7 @@ use super::operate::erase::Cue;
 use super::settle::early::Attempts;
 use super::settle::{self, LateConfirm, PendingConfirmsResult, SettleResult, Settling, write_confirms};
 use super::store::{ClaimResult, Store};
+use super::table::advice::quick_findings;
 use crate::clock::Timed;
 use crate::config::Settings;
 use crate::error::Result;
@@ -28,17 +29,35 @@ pub(crate) struct Claimer {
     estimates: Estimates,
     /// The attempts that the current drain must not repeat, although the table may show them as due.
     early_attempts: Vec<Attempts>,
+    /// If this is true, the table is checked before the relay looks for other relays. The check then shares the
+    /// transaction in which the new session has read the table's columns.
+    pub(crate) inspects_first: bool,
+    /// The moment at which that check has found no problem.
+    pub(crate) found_sound: Option<Instant>,
 }
 
 impl Claimer {
     pub(crate) fn with(settings: &Settings) -> Self {
-        Self { outbox: Outbox::with(settings), estimates: Estimates::new(), early_attempts: Vec::new() }
+        Self {
+            outbox: Outbox::with(settings),
+            estimates: Estimates::new(),
+            early_attempts: Vec::new(),
+            inspects_first: false,
+            found_sound: None,
+        }
     }
 
     /// Takes a claim on the caller's thread, for a caller that need not stop waiting.
     pub(crate) fn claim(&mut self, request: ClaimRequest) -> Result<ClaimResult<Claim>> {
         claim_batch(&mut self.outbox, &mut self.estimates, request)
     }
+}
+
+/// Returns whether the quick checks find no problem of the table. A check that fails must not keep events from being
+/// sent, so only a failure to open the session is an error.
+fn is_sound(outbox: &mut Outbox) -> Result<bool> {
+    outbox.with_session(|_| Ok(()))?;
+    Ok(quick_findings(outbox).is_ok_and(|findings| findings.is_empty()))
 }
 
 impl Store for Claimer {
@@ -115,7 +134,17 @@ impl Store for Claimer {
         conditions: Conditions,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Option<Result<Meeting>> {
-        self.outbox.lend_pool_and_wait(move |outbox| meet_peers(outbox, &own, &conditions), is_cancelled)
+        let inspects_first = self.inspects_first;
+        let work = move |outbox: &mut Outbox| {
+            let is_sound = inspects_first && outbox.together(is_sound)?;
+            Ok((is_sound, meet_peers(outbox, &own, &conditions)?))
+        };
+        let (is_sound, meeting) = match self.outbox.lend_pool_and_wait(work, is_cancelled)? {
+            Ok(answers) => answers,
+            Err(error) => return Some(Err(error)),
+        };
+        self.found_sound = is_sound.then(Instant::now);
+        Some(Ok(meeting))
     }
 
     fn announce(&mut self, own: Announcement) {

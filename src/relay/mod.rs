@@ -469,6 +469,7 @@ impl Relay {
         self.engine.report.logs = LogScope::Events;
         let until = time.map(clock::after);
         self.engine.limits = RunLimits::new(until, events);
+        self.engine.table.inspects_first = true;
         let tick = self
             .tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| tick.more && !engine.limits.are_reached());
         if tick.has_trouble_at(Server::Broker) {
@@ -476,6 +477,16 @@ impl Relay {
         }
         self.erase(&tick, stop, until);
         tick
+    }
+
+    /// Returns the problems of the table after [`Relay::once`], which has ended with `trouble`. The table is not checked
+    /// again if it had no problem at the start of a short run.
+    pub(crate) fn table_findings(&mut self, trouble: Option<&Trouble>) -> Result<Vec<Finding>, Error> {
+        let was_sound = self.engine.table.found_sound.is_some_and(|at| at.elapsed() < INSPECT_MIN);
+        if was_sound && trouble.is_none() {
+            return Ok(Vec::new());
+        }
+        quick_findings(self.outbox())
     }
 
     /// Erases secret events at the end of a tick. Like the events in flight, this gets half of `grace` after `until`.

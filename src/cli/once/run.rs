@@ -15,7 +15,6 @@ use crate::error::{Error, Result, Server, item};
 use crate::event::Tally;
 use crate::monitoring::Figures;
 use crate::outbox::operate::backlog::{are_many_scheduled, sample_backlog};
-use crate::outbox::table::advice;
 use crate::outbox::{Backlog, Outbox};
 use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::source::{Mover, grouped};
@@ -134,14 +133,14 @@ fn relay(
     } else if trouble.is_none() && tick.tally.claimed == 0 && !tick.stopped {
         trouble = relay.probe_broker();
         lock(run).trouble.clone_from(&trouble);
-        backlog = read_backlog(relay.outbox(), options, wants_figures, run);
+        backlog = relay.outbox().together(|outbox| read_backlog(outbox, options, wants_figures, run));
     }
 
     if trouble.as_ref().is_none_or(|trouble| trouble.error.may_be_of_table()) && !stop.requested() {
-        inspect_table(relay.outbox(), trouble.as_ref(), &of_sources, run);
+        inspect_table(&mut relay, trouble.as_ref(), &of_sources, run);
     }
     if wants_figures && trouble.is_none_or(|trouble| trouble.error.server() == Server::Broker) {
-        gather_figures(relay.outbox(), backlog, run);
+        relay.outbox().together(|outbox| gather_figures(outbox, backlog, run));
     }
     relay.close();
 }
@@ -196,12 +195,12 @@ fn read_backlog(
 
 /// Logs the problems of the table, and records the first problem of the table or a source that keeps events unsent.
 fn inspect_table(
-    outbox: &mut Outbox,
+    relay: &mut Relay,
     trouble: Option<&Trouble>,
     of_sources: &[Finding],
     run: &Mutex<RunSummary>,
 ) {
-    let findings = match advice::quick_findings(outbox) {
+    let findings = match relay.table_findings(trouble) {
         Ok(findings) => findings,
         Err(error) => return log::debug!("{error}"),
     };
