@@ -13,7 +13,7 @@ use crate::error::finding::Finding;
 use crate::error::{Result, item};
 use crate::message::Message;
 use crate::message::properties::{Properties, is_json};
-use crate::outbox::Outbox;
+use crate::outbox::claimer::Claimer;
 use crate::outbox::table::advice;
 use crate::relay::{Plan, Preview, Previewed, Sample, ShownMessage, preview_each, sample};
 use crate::text;
@@ -26,7 +26,8 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, format: Format) ->
     let mut events_json = EventsJson::default();
     let mut not_json = NotJson::default();
     let mut misspelt = None;
-    let mut dry_run = preview_each(config, SHOWN_MAX, |event, message| {
+    let mut claimer = Claimer::with(config);
+    let mut dry_run = preview_each(&mut claimer, SHOWN_MAX, |event, message| {
         if misspelt.is_none() {
             misspelt = message.and_then(|message| message.head.misspelt_header());
         }
@@ -44,7 +45,7 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, format: Format) ->
 
     let mut samples = Vec::new();
     if let Ok((preview, findings)) = &mut dry_run {
-        for finding in advice::quick_findings(&mut Outbox::with(config)).unwrap_or_default() {
+        for finding in advice::quick_findings(&mut claimer.outbox).unwrap_or_default() {
             finding.log();
         }
         if with_messages {

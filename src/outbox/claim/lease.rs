@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::error::Result;
 use crate::event::{Identity, Row};
+use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::PendingCall;
 use crate::outbox::pool::PooledSession;
@@ -63,12 +64,15 @@ impl Claim {
         Self { pooled, claimed: now, rows, touched: now, touching: None }
     }
 
-    /// Rolls the claim back, which releases its rows at once and leaves them unchanged.
+    /// Rolls the claim back, which releases its rows at once and leaves them unchanged. The session returns to the
+    /// pool of `outbox`.
     ///
     /// # Errors
     /// Fails if the session is lost. The server then releases the rows by itself.
-    pub(crate) fn give_back(mut self) -> Result<()> {
-        self.execute("releasing claimed events", "rollback")
+    pub(crate) fn give_back(mut self, outbox: &mut Outbox) -> Result<()> {
+        self.execute("releasing claimed events", "rollback")?;
+        outbox.pool.idle.push(self.pooled);
+        Ok(())
     }
 
     /// Sends a statement about once a second, so that the server does not end the claim's transaction for being idle,

@@ -101,7 +101,7 @@ pub(super) fn claim_batch(
         return Ok(ClaimResult { claim: None, batch });
     }
     // More sessions help only with a backlog. A few events among many rows that cannot be sent are not a backlog.
-    if batch.more_after.is_some() && batch.wasted_rows == 0 {
+    if request.purpose == Purpose::Send && batch.more_after.is_some() && batch.wasted_rows == 0 {
         outbox.pool.preopen_sessions();
     }
     let mut claim = Claim::new(pooled, &batch.events);

@@ -95,7 +95,7 @@ impl Preview {
 /// # Errors
 /// Fails if the database cannot be reached, rejects the login or a statement, or has no outbox table.
 pub fn preview_with(settings: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
-    preview_each(settings, limit, |_, _| {})
+    preview_each(&mut Claimer::with(settings), limit, |_, _| {})
 }
 
 /// A message as a dry run may show it.
@@ -139,11 +139,11 @@ pub(crate) fn sample(
 /// Runs [`preview_with`], and passes each listed event to `show`, with its message if it would be published. The
 /// messages are not collected, because each may be as large as `payload_max`. No row is locked while `show` runs.
 pub(crate) fn preview_each(
-    config: &Settings,
+    claimer: &mut Claimer,
     limit: usize,
     mut show: impl FnMut(&Previewed, Option<&ShownMessage>),
 ) -> Result<(Preview, Vec<Finding>)> {
-    let mut claimer = Claimer::with(config);
+    let config = &*claimer.outbox.config.clone();
     let mut seen = Preview { more: true, ..Preview::default() };
     let mut after = START;
     let mut list = |events: &mut Vec<Previewed>, row: Row| {
@@ -166,7 +166,7 @@ pub(crate) fn preview_each(
         let request = ClaimRequest::new(scope, limit, std::time::Instant::now()).for_preview();
         let ClaimResult { claim, batch } = claimer.claim(request)?;
         if let Some(claim) = claim {
-            claim.give_back()?;
+            claim.give_back(&mut claimer.outbox)?;
         }
         for row in batch.events {
             list(&mut seen.events, row);
@@ -180,9 +180,9 @@ pub(crate) fn preview_each(
         }
     }
 
-    let mut outbox = claimer.outbox;
+    let outbox = &mut claimer.outbox;
     let room = limit.saturating_add(1).saturating_sub(seen.events.len());
-    let surveys = source::preview(&mut outbox, &config.sources, room, Scheduled::LeftOut, |_, row| {
+    let surveys = source::preview(outbox, &config.sources, room, Scheduled::LeftOut, |_, row| {
         list(&mut seen.events, row)
     })?;
     seen.more |= seen.events.len() > limit;
