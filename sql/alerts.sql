@@ -120,8 +120,12 @@ from (table outboxd_oldest union all table outboxd_newest) as both_ends
 -- of the last hour. So that a quiet outbox can be judged too, its last ten events count for a day.
 -- `has_ended` is true if the last expiry was over an hour ago, and an event has been published since.
 -- `refused` counts the events that have expired within the last hour, after a failed attempt.
--- The relay writes the time of an expiry into available_at.
+-- The relay writes the time of an expiry into available_at. The result of `without_status` comes along, for the same rows.
 -- Index: primary key. Locks: none.
+select * from ({expiries}) as expiries cross join ({rows_without_status}) as strays
+
+-- part: expiries
+-- Yields the counts of `expired`.
 -- $rows_max int8: how many of the newest rows to read
 -- $in_doubt text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
 -- $retention float8: in seconds, or null. Expired events outlast a short retention, so only the events within it are compared
@@ -159,6 +163,10 @@ where place <= 10 or finished_at > statement_timestamp() - interval '1 hour'
 -- name: without_status
 -- Counts the rows without a known status among the newest, and returns their lowest id.
 -- Index: primary key. Locks: none.
+{rows_without_status}
+
+-- part: rows_without_status
+-- Yields the result of `without_status`.
 -- $rows_max int8: how many of the newest rows to read
 select count(*) as strays, min(id)::bigint as first
 from (select id, status from {table} order by id desc limit $rows_max) as newest

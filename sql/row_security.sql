@@ -1,12 +1,5 @@
 -- These statements find out whether row security hides rows from the session's role.
 
--- name: is_active
--- Returns whether row security applies to the role. If it does not, the caller can skip `policies`, which takes far longer
--- to plan.
--- $table text: the table's quoted name
--- Locks: none.
-select row_security_active(to_regclass($table)) is true as is_active
-
 -- name: policies
 -- Combines the role's policies into one condition on the table's columns. Returns no row if row security does not apply
 -- to the role.

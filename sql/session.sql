@@ -39,6 +39,9 @@ set local enable_seqscan = off;
 set local enable_bitmapscan = off;
 set local enable_sort = off;
 set local enable_incremental_sort = off;
+-- To limit the load on the server, the metrics pause after each count for a multiple of its duration. Parallel workers
+-- would shorten the count, and so the pause, without reducing the work.
+set local max_parallel_workers_per_gather = 0;
 -- The parameters of `operate::page` choose its index, which a database's force_generic_plan would prevent.
 set local plan_cache_mode = auto
 
@@ -54,6 +57,18 @@ select
     current_setting('synchronous_standby_names') <> ''
         and current_setting('synchronous_commit') not in ('local', 'off') as is_synchronous,
     current_setting('transaction_timeout', true) is not null as has_transaction_timeout
+
+-- name: current_facts
+-- Returns the facts that most commands need, in one round trip. Without row security, a command can skip
+-- `row_security::policies`, which takes far longer to plan.
+-- $table text: the table's quoted name
+-- Locks: none.
+select
+    current_setting('server_version') as version,
+    pg_is_in_recovery() as is_standby,
+    current_setting('default_transaction_read_only')::boolean as is_read_only_by_default,
+    row_security_active(to_regclass($table)) is true as has_row_security,
+    extract(epoch from clock_timestamp())::float8 as clock
 
 -- name: renew
 -- Drops the session's cached plans, such as those of triggers, and the advisory locks of `peers::meet`. DISCARD ALL

@@ -23,12 +23,6 @@ cross join (
     from (select from {table} where status = 'DEAD' order by id) as rows
 ) as dead
 
--- name: no_workers
--- Disables parallel workers, so that a count uses only one core. To limit the load on the server, the metrics pause
--- after each query for a multiple of its duration. Parallel workers would shorten the query, and so the pause, without
--- reducing the work. The setting uses SET LOCAL, because a pooler drops session settings.
-set local max_parallel_workers_per_gather = 0
-
 -- part: due_since
 -- Yields the time at which an event became due. Any wait for an earlier event of its key is ignored.
 -- $min_age float8
@@ -435,10 +429,3 @@ where seconds >= $seconds
     or (seconds is null and case when is_uncertain then transactions else own_transactions end >= $transactions)
 order by own_transactions desc, seconds desc nulls last
 limit 20
-
--- name: server
--- Returns the server's version, and whether the server is a standby.
--- Locks: none.
-select
-    current_setting('server_version') as version,
-    pg_is_in_recovery() as is_standby

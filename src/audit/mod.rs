@@ -248,9 +248,12 @@ fn run(
     mut should_continue: impl FnMut(&[Missing], &Audited) -> bool,
 ) -> Result<Audited> {
     published::require_history(&outbox.config)?;
-    let range = id_range(outbox)?;
     let table = outbox.table().clone();
-    let hidden = outbox.ask(WHAT, move |client| row_security::hidden(client, &table))?;
+    // Each shared transaction ends before the inbox is read, because a pooler may have only one session for both.
+    let (range, hidden) = outbox.together(|outbox| -> Result<_> {
+        let range = id_range(outbox)?;
+        Ok((range, outbox.ask(WHAT, move |client| row_security::hidden(client, &table))?))
+    })?;
     report_hidden(hidden, "the audit may overlook missing events")?;
 
     let mut inbox = InboxReader::open(audit, outbox)?;
@@ -272,8 +275,12 @@ fn run(
     let Some(range) = range else { return Ok(audited) };
     let span = Span { began, after: audit.after, last: *range.end() };
     let mut cursor = published::walk(outbox, &audit.filter, span)?;
-    while let Some(ids) = cursor.next(outbox)? {
-        let mut rows = publications(outbox, &ids, |row| audited.count_unreadable(row))?;
+    loop {
+        let page = outbox.together(|outbox| match cursor.next(outbox)? {
+            Some(ids) => publications(outbox, &ids, |row| audited.count_unreadable(row)).map(Some),
+            None => Ok(None),
+        });
+        let Some(mut rows) = page? else { break };
         rows.retain(|row| evidence.is_selected(&row.publication));
         let handled = inbox.handled(rows.iter().map(|row| row.event.event_id.clone()).collect())?;
         if handled.len() < rows.len() {
@@ -319,8 +326,11 @@ fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64)
         evidence.oldest = page.values().copied().fold(evidence.oldest, f64::min);
 
         let references: Vec<_> = page.keys().cloned().map(Reference::Event).collect();
-        let ids = rows_of(outbox, &references)?.concat();
-        for PublishedRow { event, publication } in publications(outbox, &ids, drop)? {
+        let rows = outbox.together(|outbox| {
+            let ids = rows_of(outbox, &references)?.concat();
+            publications(outbox, &ids, drop)
+        });
+        for PublishedRow { event, publication } in rows? {
             let Some(received) = page.get(&event.event_id) else { continue };
             if !evidence.add(&publication, *received) {
                 let many = format!(

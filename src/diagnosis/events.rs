@@ -10,7 +10,10 @@ use crate::config::{Secret, Settings, TableName};
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Remedy, ShellCommand};
-use crate::outbox::operate::alert_facts::{AlertFacts, dated_in_future, without_status};
+use crate::outbox::inspect::{self, Peers};
+use crate::outbox::operate::alert_facts::AlertFacts;
+use crate::outbox::operate::alert_facts::dated_in_future;
+use crate::outbox::operate::alert_facts::without_status;
 use crate::outbox::operate::backlog::{backoff_end, has_finished_before, sample_backlog};
 use crate::outbox::operate::refusals::Refusals;
 use crate::outbox::{Backlog, BlockedKeys, Outbox, inspect};
@@ -81,11 +84,16 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
 /// DEAD at its own limit, so a FAILED event above the default limit is only waiting for its next attempt.
 pub(crate) fn compare_with_relays(outbox: &mut Outbox) -> Result<Option<OtherRoutes>> {
     let peers = inspect::peers(outbox, OtherRoutes::facts(&outbox.config.routing))?;
-    let other_routes = OtherRoutes::of(&outbox.config.routing, &peers);
+    Ok(compare_with(outbox, &peers))
+}
+
+/// Works like [`compare_with_relays`], for `peers` that were compared with the command's routes.
+pub(crate) fn compare_with(outbox: &mut Outbox, peers: &Peers) -> Option<OtherRoutes> {
+    let other_routes = OtherRoutes::of(&outbox.config.routing, peers);
     if other_routes.as_ref().is_some_and(|other| other.are_unknown) {
         Arc::make_mut(&mut outbox.config).max_failures = u32::MAX;
     }
-    Ok(other_routes)
+    other_routes
 }
 
 /// Returns a warning if finished events are much older than the retention. A purge that runs each night causes none.

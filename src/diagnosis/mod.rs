@@ -31,7 +31,7 @@ use split::OtherRoutes;
 
 pub(crate) use routing::{Routed, Seen};
 pub(crate) use server_state::ServerState;
-pub(crate) use verdict::{Alert, Verdict, relay_alerts};
+pub(crate) use verdict::{Alert, Verdict, relay_alerts, relays};
 
 /// The settings to check. Each `has_` field is true if that part of the settings is valid, so that the valid parts can
 /// be checked even if another part is not.

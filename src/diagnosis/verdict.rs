@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use super::split::OtherRoutes;
 use super::{ServerState, alerts, copies, queues, secrets, sources, split};
-use crate::config::Settings;
+use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server};
 use crate::outbox::copies::surroundings;
+use crate::outbox::inspect::{self, Peers};
 use crate::outbox::operate::alert_facts::AlertFacts;
 use crate::outbox::read_only::read_only_scope;
 use crate::outbox::{Outbox, inspect};
@@ -38,11 +40,15 @@ impl Verdict {
         let mut findings = Vec::new();
         let mut queue_alerts = Vec::new();
         let mut outbox = Outbox::with(settings);
-        let mut database = check_database(&mut outbox, settings, late_after, &mut findings);
+        let mut database =
+            outbox.together(|outbox| check_database(outbox, settings, late_after, &mut findings));
         let broker = check_broker(settings, &mut findings, &mut queue_alerts);
         if database.is_ok() {
-            database = relay_alerts(&mut outbox, broker.as_ref().ok(), late_after)
-                .map(|alerts| findings.extend(alerts));
+            let connected_to = broker.as_ref().ok();
+            match relays(&mut outbox, connected_to) {
+                Ok(peers) => findings.extend(relay_alerts(&peers, connected_to, late_after, table)),
+                Err(error) => database = Err(error),
+            }
         }
 
         let mut failures = Vec::new();
@@ -63,16 +69,26 @@ impl Verdict {
     }
 }
 
-/// Returns the alerts about the relays of the table. `connected_to` is `None` if the broker cannot be used.
+/// Returns the relays of the table, compared with this command's routes and broker. `connected_to` is `None` if the
+/// broker cannot be used.
+pub(crate) fn relays(outbox: &mut Outbox, connected_to: Option<&ConnectedNode>) -> Result<Peers> {
+    let routing = &outbox.config.routing;
+    let facts = match connected_to {
+        Some(node) => split::facts(node, "alerts", Some(&split::routes_fact(routing))),
+        None => OtherRoutes::facts(routing),
+    };
+    inspect::peers(outbox, facts)
+}
+
+/// Returns the alerts about the `peers` that [`relays`] has found.
 pub(crate) fn relay_alerts(
-    outbox: &mut Outbox,
+    peers: &Peers,
     connected_to: Option<&ConnectedNode>,
     late_after: Duration,
-) -> Result<Vec<Finding>> {
-    let facts = connected_to.map(|node| split::facts(node, "alerts", None));
-    let peers = inspect::peers(outbox, facts.unwrap_or_default())?;
-    let with_command = |alert: Finding| alerts::pointing_to_check(alert.item, alert, outbox.table());
-    Ok(split::alerts(connected_to, &peers, late_after).into_iter().map(with_command).collect())
+    table: &TableName,
+) -> Vec<Finding> {
+    let with_command = |alert: Finding| alerts::pointing_to_check(alert.item, alert, table);
+    split::alerts(connected_to, peers, late_after).into_iter().map(with_command).collect()
 }
 
 fn check_database(

@@ -38,8 +38,8 @@ const DEAD_READ: u64 = 20;
 /// Fails if the operating system cannot start a thread.
 pub(super) fn start(shared: &SharedNumbers, config: &Settings, stop: Stop) -> std::io::Result<()> {
     let shared = shared.clone();
-    let outbox = Outbox::with(config);
-    let mut reader = TableReader { outbox, shared: shared.clone(), pause_ends: Instant::now() };
+    let mut outbox = Outbox::with(config);
+    let mut reader = TableReader { shared: shared.clone(), pause_ends: Instant::now() };
     let path = config.metrics_file.clone();
 
     thread::Builder::new().name("outboxd-watch".into()).spawn(move || {
@@ -51,7 +51,7 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings, stop: Stop) -> st
             }
             if sample >= next_read && Instant::now() >= reader.pause_ends {
                 // If the database does not answer, `next_read` stays unchanged, so the next sample tries again.
-                if reader.read() {
+                if outbox.together(|outbox| reader.read(outbox)) {
                     next_read = sample + READ_EVERY.as_millis().div_ceil(SAMPLE_EVERY.as_millis());
                 }
             }
@@ -75,7 +75,6 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings, stop: Stop) -> st
 
 /// Reads the table into the shared numbers.
 struct TableReader {
-    outbox: Outbox,
     shared: SharedNumbers,
     /// The table is not read again before this moment.
     pause_ends: Instant,
@@ -83,8 +82,8 @@ struct TableReader {
 
 impl TableReader {
     /// Reads the table, and starts the pause. Returns whether the database answered.
-    fn read(&mut self) -> bool {
-        let answer = self.outbox.server();
+    fn read(&mut self, outbox: &mut Outbox) -> bool {
+        let answer = outbox.server();
         self.shared.lock().answers_monitor = answer.is_ok();
         if let Err(error) = answer {
             self.shared.lock().not_gathered = Some(error.to_string());
@@ -93,15 +92,15 @@ impl TableReader {
 
         let began = Instant::now();
         let mut events = 0;
-        match Figures::gather(&mut self.outbox, None) {
+        match Figures::gather(outbox, None) {
             Ok((mut figures, problem)) => {
-                let problem = figures.add_alerts(&mut self.outbox).or(problem);
+                let problem = figures.add_alerts(outbox).or(problem);
                 let Unfinished { waiting, failed, dead } = figures.unfinished;
                 events = waiting + failed + dead;
-                let cause = dead_cause(&mut self.outbox, dead);
+                let cause = dead_cause(outbox, dead);
                 // The groups of failed events only explain the counts, so the page omits them if they cannot be read.
-                let groups = if failed + dead > 0 { refusals(&mut self.outbox).ok() } else { None };
-                let backoff_end = figures.backlog.as_ref().and_then(|backlog| self.backoff_end(backlog));
+                let groups = if failed + dead > 0 { refusals(outbox).ok() } else { None };
+                let backoff_end = figures.backlog.as_ref().and_then(|backlog| next_retry(outbox, backlog));
 
                 let mut numbers = self.shared.lock();
                 numbers.dead_cause = cause;
@@ -115,11 +114,12 @@ impl TableReader {
         self.pause_ends = Instant::now() + pause_after(began.elapsed(), events);
         true
     }
+}
 
-    fn backoff_end(&mut self, backlog: &Backlog) -> Option<SystemTime> {
-        let end = backoff_end(&mut self.outbox, backlog).ok().flatten()?;
-        SystemTime::now().checked_add(end.first.left?)
-    }
+/// Returns the time at which the earliest back-off ends.
+fn next_retry(outbox: &mut Outbox, backlog: &Backlog) -> Option<SystemTime> {
+    let end = backoff_end(outbox, backlog).ok().flatten()?;
+    SystemTime::now().checked_add(end.first.left?)
 }
 
 /// Returns a sentence on why the newest DEAD events died. The cause is read from the table, because the events may have

@@ -62,14 +62,20 @@ pub(crate) fn have_late_events(
     late_after: Duration,
 ) -> Result<Vec<bool>> {
     let milliseconds = (sql::seconds(late_after) * 1e3).to_string();
-    let mut statements = vec![sql::session::BY_INDEX.to_owned()];
+    let mut statements = Vec::new();
     for copy in copies {
         let question =
             render(sql::copies::HAS_LATE, &[("table", &quoted_table(copy)), ("milliseconds", &milliseconds)]);
         statements.push(render(sql::source::RELEASING_LOCKS, &[("statement", &question)]));
     }
 
-    let messages = outbox.ask(WHAT, move |client| client.simple_query(&statements.join(";\n")))?;
+    let messages = outbox.with_session(|pooled| {
+        let text = statements.join(";\n");
+        pooled.session.on_connection(WHAT, move |connection| {
+            let messages = connection.ask(sql::session::BY_INDEX, |client| client.simple_query(&text));
+            messages.map_err(|error| failure(WHAT, &error))
+        })
+    })?;
     let answer = |message: &SimpleQueryMessage| match message {
         SimpleQueryMessage::Row(row) => Some(matches!(row.try_get(0), Ok(Some("t")))),
         _ => None,

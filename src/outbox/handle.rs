@@ -57,11 +57,20 @@ impl Outbox {
     /// A shared transaction has one `now()`. So `work` must not expect a question to find an event due that was
     /// appended a moment after an earlier question.
     pub(crate) fn together<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let was_sharing = std::mem::replace(&mut self.pool.is_sharing, true);
-        let done = work(self);
-        if !was_sharing {
-            self.pool.stop_sharing();
+        if self.pool.is_sharing {
+            return work(self);
         }
-        done
+        self.pool.is_sharing = true;
+        let sharing = Sharing(self);
+        work(sharing.0)
+    }
+}
+
+/// Ends the sharing when it is dropped, and so also after a panic in an application's callback.
+struct Sharing<'a>(&'a mut Outbox);
+
+impl Drop for Sharing<'_> {
+    fn drop(&mut self) {
+        self.0.pool.stop_sharing();
     }
 }

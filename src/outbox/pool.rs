@@ -18,6 +18,7 @@ use super::connect::opener::SessionOpener;
 use super::connect::session::DatabaseSession;
 use super::inspect::{Announcement, Peers};
 use super::operate::erase::{Cue, Cues};
+use super::operate::facts::Facts;
 use super::sql::{SecretIndex, Statements};
 use super::table;
 use super::table::definition::TableDefinition;
@@ -50,6 +51,8 @@ pub(crate) struct Pool {
     opening: SessionOpener,
     /// This is true within [`Outbox::together`](super::Outbox::together).
     pub(super) is_sharing: bool,
+    /// The facts that an earlier question has read, for as long as `is_sharing` is true.
+    pub(super) facts: Option<Facts>,
     /// Receives the sessions that background threads are pre-opening.
     preopening: Option<Receiver<Result<PooledSession>>>,
     /// The last time at which pre-opening a session failed. The pool does not try again for [`SESSION_LIFE`].
@@ -101,6 +104,7 @@ impl Pool {
             expired: None,
             opening: SessionOpener::default(),
             is_sharing: false,
+            facts: None,
             preopening: None,
             preopen_failed: None,
             members: Arc::default(),
@@ -246,6 +250,7 @@ impl Pool {
     /// Ends the transactions that questions have left open. A session on which that fails is closed.
     pub(super) fn stop_sharing(&mut self) {
         self.is_sharing = false;
+        self.facts = None;
         self.idle.retain_mut(|pooled| pooled.session.stop_sharing().is_ok());
     }
 

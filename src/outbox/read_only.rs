@@ -5,6 +5,7 @@ use postgres::Client;
 use postgres::error::SqlState;
 
 use super::Outbox;
+use super::operate::facts::Facts;
 use super::sql::{self, ClientExt, values};
 use super::table::QueryResult;
 use crate::error::Result;
@@ -54,5 +55,8 @@ pub(super) fn remedy(client: &mut Client) -> QueryResult<Option<Remedy>> {
 
 /// Returns `database` or `server` if that is read-only by default for every role.
 pub(crate) fn read_only_scope(outbox: &mut Outbox) -> Result<Option<String>> {
+    if !Facts::of(outbox, WHAT)?.is_read_only_by_default {
+        return Ok(None);
+    }
     outbox.ask(WHAT, scope)
 }

@@ -73,16 +73,19 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatch
     let name: String = filter::one(matches, "show_id").unwrap_or_default();
     let payload = matches.get_flag("payload");
     let rows = named::named(outbox, std::slice::from_ref(&name))?.concat();
-    let first = match rows.first() {
-        Some(&id) => outbox.show(&outbox::Show { event: Reference::Row(id), payload })?,
-        None => None,
-    };
+    let mut unreadable = Ok(Vec::new());
+    let mut first = None;
+    if let Some(&id) = rows.first() {
+        // This question comes first, because `show` ends the shared transaction to try the row's lock.
+        unreadable = outbox.unreadable(id);
+        first = outbox.show(&outbox::Show { event: Reference::Row(id), payload })?;
+    }
     let Some(shown) = first else {
         print::error(report::missing(outbox, &name));
         return Ok(Exit::Missing);
     };
 
-    let unreadable = outbox.unreadable(shown.listed.id)?;
+    let unreadable = unreadable?;
     let is_route_known = other_routes.as_ref().is_none_or(|other| !other.are_unknown);
     let route = routing.route(&shown.listed.event_type);
     // If the route has `headers` or a `body`, the output describes the message, which depends on the payload. So the

@@ -101,7 +101,8 @@ fn read_overview(config: &Settings, history: History) -> Overview {
         session.close(CLOSE_MAX);
         seen
     });
-    let database = read_database(config, broker.as_ref().ok(), history);
+    let database =
+        Outbox::with(config).together(|outbox| read_database(outbox, config, broker.as_ref().ok(), history));
     Overview {
         table: config.database.table.clone(),
         database_address: config.database.describe(),
@@ -111,58 +112,63 @@ fn read_overview(config: &Settings, history: History) -> Overview {
     }
 }
 
-fn read_database(config: &Settings, broker: Option<&BrokerView>, history: History) -> Result<DatabaseView> {
-    let mut outbox = Outbox::with(config);
+fn read_database(
+    outbox: &mut Outbox,
+    config: &Settings,
+    broker: Option<&BrokerView>,
+    history: History,
+) -> Result<DatabaseView> {
     let server = outbox.server()?;
-    let mut findings = advice::quick_findings(&mut outbox);
+    let mut findings = advice::quick_findings(outbox);
     // Stop if a finding is an error. For example, the counts would be wrong if row-level security hid rows from this
     // role.
     if let Some(error) = findings.iter().flatten().find_map(Finding::to_error) {
         return Err(error);
     }
 
+    let connected_to = broker.map(|broker| &broker.connected_to);
+    let peers = diagnosis::relays(outbox, connected_to)?;
     // No figure depends on the routes, so they matter only if they show that the relay's configuration is missing.
-    let other_routes = events::compare_with_relays(&mut outbox)?.filter(|other| other.are_unknown);
-    let counts = count(&mut outbox, history);
-    let backlog = sample_backlog(&mut outbox)?;
-    let refusals = refusals(&mut outbox);
+    let other_routes = events::compare_with(outbox, &peers).filter(|other| other.are_unknown);
+    // The snapshots are read before the events, because they share a transaction with the questions above.
+    let snapshots =
+        snapshot_holders(outbox, outbox::operate::SNAPSHOT_AGE, outbox::operate::SNAPSHOT_TRANSACTIONS);
+
+    let counts = count(outbox, history);
+    let backlog = outbox::operate::backlog::sample_backlog(outbox)?;
+    let refusals = outbox::operate::refusals::refusals(outbox);
     let full_queue =
         refusals.as_ref().ok().and_then(|refusals| events::full_queue(refusals, &config.amqp_url));
     let blocked = outbox.blocked_keys();
     if let Ok(findings) = &mut findings {
         findings.extend(counts.warning);
         if history == History::Counted {
-            findings.extend(events::outlived_retention(&mut outbox, config));
+            findings.extend(events::outlived_retention(outbox, config));
         }
         findings.extend(other_routes.map(|other| other.warning));
     }
 
     let could_send = broker.is_some_and(|broker| broker.alarms.is_ok()) && !server.read_only;
     let unattended = if could_send { events::unattended(&backlog, config) } else { None };
-    let snapshots = snapshot_holders(&mut outbox, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS);
 
     let late_after = alerts::usually_late_after(config);
-    let sources = diagnosis::sources::survey(&mut outbox, Counting::PendingAndLate(late_after));
+    let sources = diagnosis::sources::survey(outbox, Counting::PendingAndLate(late_after));
     let read_facts = match history {
         History::Counted => AlertFacts::read_with_history,
         History::Skipped => AlertFacts::read,
     };
-    let alerts = read_facts(&mut outbox).and_then(|facts| {
+    let alerts = read_facts(outbox).map(|facts| {
         let late = |survey| alerts::of_late_rows(survey, late_after, &config.database.table);
         let mut all = alerts::of_events(&facts.corrected_by(&backlog), late_after, config);
         all.extend(sources.iter().flatten().filter_map(late));
         if !could_send {
             alerts::blame_the_outage(&mut all, &config.database.table);
         }
-        all.extend(diagnosis::relay_alerts(
-            &mut outbox,
-            broker.map(|broker| &broker.connected_to),
-            late_after,
-        )?);
-        Ok(all)
+        all.extend(diagnosis::relay_alerts(&peers, connected_to, late_after, &config.database.table));
+        all
     });
 
-    let backoff_note = events::backoff_note(&mut outbox, &backlog);
+    let backoff_note = events::backoff_note(outbox, &backlog);
     Ok(DatabaseView {
         server,
         counts: counts.by_status,

@@ -160,8 +160,9 @@ pub(crate) fn peers(outbox: &mut Outbox, facts: Vec<String>) -> Result<Peers> {
     let table = quoted_table(&outbox.config.database.table);
     outbox.with_session(|pooled| {
         let (table, facts) = (table.clone(), facts.clone());
-        pooled.session.call(WHAT, move |client| {
-            let peers = look(client, &table, facts).map_err(|error| failure(WHAT, &error));
+        pooled.session.on_connection(WHAT, move |connection| {
+            let peers = connection.ask_fact(|client| look(client, &table, facts));
+            let peers = peers.map_err(|error| failure(WHAT, &error));
             peers.or_else(|error| if error.is_transient() { Err(error) } else { Ok(Peers::default()) })
         })
     })

@@ -2,12 +2,13 @@
 //! reads a limited number of rows.
 
 use super::backlog::{Backlog, DUE_MIN, Wait, heads_due_for};
-use super::query::{Fields, Query, read_fact};
+use super::facts::Facts;
+use super::query::{Fields, Query};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::event::last_error::IN_DOUBT_MARKS;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Capabilities, quoted_table, values};
+use crate::outbox::sql::{self, Capabilities, values};
 use crate::outbox::table::row_security;
 
 /// This many unfinished events are read from each end of an index.
@@ -52,6 +53,12 @@ pub(crate) struct Strays {
     pub(crate) first: Option<i64>,
 }
 
+impl Strays {
+    fn read(row: &Fields) -> Result<Self> {
+        Ok(Self { count: row.count("strays")?, first: row.get("first")? })
+    }
+}
+
 impl AlertFacts {
     /// Reads the facts about a table in which the caller has seen no unfinished or DEAD event.
     pub(crate) fn read_without_events(outbox: &mut Outbox) -> Result<Self> {
@@ -93,7 +100,7 @@ impl AlertFacts {
             facts.expired = row.count("expired")?;
             facts.expired_after_refusal = row.count("refused")?;
             facts.has_expiry_ended = row.get("has_ended")?;
-            facts.without_status = without_status(outbox, HISTORY_ROWS)?;
+            facts.without_status = Strays::read(&row)?;
         }
         Ok(facts)
     }
@@ -155,7 +162,7 @@ pub(crate) fn dated_in_future(outbox: &mut Outbox, rows_max: i64) -> Result<Stra
 
 fn strays(outbox: &mut Outbox, statement: &str, rows_max: i64) -> Result<Strays> {
     let row = Query::new("looking at the newest events", statement, values![rows_max]).row(outbox)?;
-    Ok(Strays { count: row.count("strays")?, first: row.get("first")? })
+    Strays::read(&row)
 }
 
 fn capabilities(outbox: &mut Outbox) -> Result<Capabilities> {
@@ -168,10 +175,7 @@ fn wait(row: &Fields) -> Result<Wait> {
 
 pub(super) fn hidden(outbox: &mut Outbox) -> Result<Option<Finding>> {
     let what = "reading the table's policies";
-    let table = quoted_table(outbox.table());
-    let is_active: bool =
-        read_fact(outbox, what, sql::row_security::IS_ACTIVE, values![table])?.get("is_active")?;
-    if !is_active {
+    if !Facts::of(outbox, what)?.has_row_security {
         return Ok(None);
     }
     let config = outbox.config.clone();

@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use super::backlog::{self, Backlog, ServerInfo, StatusCount, Unfinished};
 use super::change::{ChangeScope, Changes, NamedLeft, Purge, Retry, Skip};
+use super::facts::Facts;
 use super::filter::Filter;
 use super::list::{self, List, Listed, Listing};
-use super::query::read_fact;
 use super::show::{self, Show, Shown};
 use super::{BlockedKeys, OldSnapshot, PURGE_GRANT, blocked, named};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::read_only::read_only_scope;
-use crate::outbox::sql::{self, values};
 use crate::outbox::table::advice::{self, Depth};
 
 /// These methods find events.
@@ -26,7 +25,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn list(&mut self, list: &List) -> Result<Listing> {
-        list::list(self, list)
+        self.together(|outbox| list::list(outbox, list))
     }
 
     /// Returns the name of each column that cannot be read in the row with the id `row`, together with the reason.
@@ -34,7 +33,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn unreadable(&mut self, row: i64) -> Result<Vec<(&'static str, &'static str)>> {
-        list::unreadable(self, row)
+        self.together(|outbox| show::unreadable(outbox, row))
     }
 
     /// Returns the details of one event, or `None` if there is no such event. If several rows have the event id, the
@@ -43,7 +42,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn show(&mut self, show: &Show) -> Result<Option<Shown>> {
-        show::show(self, show)
+        self.together(|outbox| show::show(outbox, show))
     }
 
     /// Returns the first unfinished event of an ordering key, with the reason why it is or is not due. DEAD events
@@ -52,7 +51,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn head(&mut self, key: String) -> Result<Option<Shown>> {
-        show::head(self, key)
+        self.together(|outbox| show::head(outbox, key))
     }
 }
 
@@ -84,9 +83,8 @@ impl Outbox {
         mut should_continue: impl FnMut(&Changes) -> bool,
     ) -> Result<Changes> {
         let is_done = |event: &Listed| Retry::is_done(&retry.filter, event);
-        self.change_all("retried", &retry.filter, retry.dry_run, is_done, |outbox, scope| {
-            super::retry(outbox, retry, scope, &mut should_continue)
-        })
+        let change = |outbox: &mut Self, scope| super::retry(outbox, retry, scope, &mut should_continue);
+        self.together(|outbox| outbox.change_all("retried", &retry.filter, retry.dry_run, is_done, change))
     }
 
     /// Marks WAITING, FAILED or DEAD events as SKIPPED. A SKIPPED event is not sent unless it is retried, and does not
@@ -112,8 +110,9 @@ impl Outbox {
         skip: &Skip,
         mut should_continue: impl FnMut(&Changes) -> bool,
     ) -> Result<Changes> {
-        self.change_all("skipped", &skip.filter, skip.dry_run, Skip::is_done, |outbox, scope| {
-            super::skip(outbox, skip, scope, &mut should_continue)
+        let change = |outbox: &mut Self, scope| super::skip(outbox, skip, scope, &mut should_continue);
+        self.together(|outbox| {
+            outbox.change_all("skipped", &skip.filter, skip.dry_run, Skip::is_done, change)
         })
     }
 
@@ -159,8 +158,10 @@ impl Outbox {
         purge: &Purge,
         mut should_continue: impl FnMut(&Changes) -> bool,
     ) -> Result<Changes> {
-        let scope = ChangeScope::begin(self, &purge.filter, Some(PURGE_GRANT))?;
-        let changes = super::purge(self, purge, scope, &mut should_continue)?;
+        let changes = self.together(|outbox| {
+            let scope = ChangeScope::begin(outbox, &purge.filter, Some(PURGE_GRANT))?;
+            super::purge(outbox, purge, scope, &mut should_continue)
+        })?;
         if let Some(why) = &changes.why_kept {
             log::warn!("{why}");
         }
@@ -175,7 +176,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn counts(&mut self) -> Result<Vec<StatusCount>> {
-        backlog::counts(self)
+        self.together(backlog::counts)
     }
 
     /// Returns the numbers of WAITING, FAILED and DEAD events. Unlike [`Outbox::counts`], this does not read finished
@@ -184,7 +185,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn unfinished(&mut self) -> Result<Unfinished> {
-        backlog::unfinished(self)
+        self.together(backlog::unfinished)
     }
 
     /// Counts the unfinished events by the reason why they are still waiting. This reads all unfinished events.
@@ -192,7 +193,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn backlog(&mut self) -> Result<Backlog> {
-        backlog::read_backlog(self, None)
+        self.together(|outbox| backlog::read_backlog(outbox, None))
     }
 
     /// Returns true if any event is due and not held back by an earlier event with the same ordering key. An event that
@@ -202,7 +203,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn has_due(&mut self) -> Result<bool> {
-        backlog::has_due(self)
+        self.together(backlog::has_due)
     }
 
     /// Returns the database's current time, in seconds since 1970.
@@ -210,7 +211,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn now(&mut self) -> Result<f64> {
-        read_fact(self, "reading the database's clock", sql::session::NOW, values![])?.get("now")
+        Ok(Facts::of(self, "reading the database's clock")?.now())
     }
 
     /// Returns the server's version, and whether the database takes writes.
@@ -218,9 +219,10 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn server(&mut self) -> Result<ServerInfo> {
-        let row = read_fact(self, "reading the server's version", sql::status::SERVER, values![])?;
-        let read_only = row.get("is_standby")? || read_only_scope(self)?.is_some();
-        Ok(ServerInfo { version: row.get("version")?, read_only })
+        self.together(|outbox| {
+            let Facts { version, is_standby, .. } = Facts::of(outbox, "reading the server's version")?;
+            Ok(ServerInfo { version, read_only: is_standby || read_only_scope(outbox)?.is_some() })
+        })
     }
 
     /// Returns the ordering keys whose first event is DEAD, is backing off, or is scheduled and holds back an event
@@ -230,7 +232,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn blocked_keys(&mut self) -> Result<BlockedKeys> {
-        blocked::blocked_keys(self)
+        self.together(blocked::blocked_keys)
     }
 
     /// Returns one sentence for each problem of the table that is quick to find: timestamps without a time zone,
@@ -240,7 +242,8 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn advice(&mut self) -> Result<Vec<String>> {
-        Ok(advice::reread_findings(self, Depth::Quick)?.iter().map(Finding::to_string).collect())
+        let findings = self.together(|outbox| advice::reread_findings(outbox, Depth::Quick))?;
+        Ok(findings.iter().map(Finding::to_string).collect())
     }
 
     /// Returns up to 20 sessions, prepared transactions and replication slots that have kept vacuum from removing dead

@@ -118,8 +118,7 @@ pub(super) fn counts(outbox: &mut Outbox) -> Result<Vec<StatusCount>> {
 
 pub(super) fn unfinished(outbox: &mut Outbox) -> Result<Unfinished> {
     let what = "counting unfinished events";
-    let query = Query::new(what, sql::status::UNFINISHED_COUNTS, values![]);
-    let row = query.after(sql::status::NO_WORKERS).row(outbox)?;
+    let row = Query::new(what, sql::status::UNFINISHED_COUNTS, values![]).row(outbox)?;
     Ok(Unfinished { waiting: row.count("waiting")?, failed: row.count("failed")?, dead: row.count("dead")? })
 }
 
@@ -129,10 +128,8 @@ pub(crate) fn sample_backlog(outbox: &mut Outbox) -> Result<Backlog> {
 }
 
 pub(super) fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<Backlog> {
-    let query = |by_key: bool| {
-        Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key, rows_max])
-            .after(sql::status::NO_WORKERS)
-    };
+    let query =
+        |by_key: bool| Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key, rows_max]);
     // A damaged ordering key makes the query fail. It is then repeated without comparing keys, so events that are held
     // back count as due.
     let groups = query(true).attempt(outbox)?.or_else(|_| query(false).rows(outbox))?;
@@ -181,7 +178,7 @@ pub(super) fn heads_due_for(
 ) -> Result<Option<Wait>> {
     let parameters = values![head, before_max, after_max];
     let query = Query::new("looking at the backlog", sql::status::HEADS_DUE_FOR, parameters);
-    match query.after(sql::status::NO_WORKERS).attempt(outbox)?.as_deref() {
+    match query.attempt(outbox)?.as_deref() {
         Ok([row, ..]) => {
             Ok(Some(Wait { time: row.duration("due_for")?.unwrap_or_default(), row: row.get("id")? }))
         }
@@ -206,7 +203,7 @@ pub(crate) fn backoff_end(outbox: &mut Outbox, backlog: &Backlog) -> Result<Opti
         return Ok(None);
     }
     let query = Query::new("looking for events that wait to be retried", sql::status::BACKOFF_END, values![]);
-    let row = query.after(sql::status::NO_WORKERS).row(outbox)?;
+    let row = query.row(outbox)?;
     let Some(at) = row.get("due_at")? else { return Ok(None) };
     let first = Moment { at, left: row.duration("due_in")? };
     Ok(Some(BackoffEnd { first, has_failed: row.get("has_failed")? }))

@@ -1,9 +1,8 @@
 //! Tells an operator if row security hides events from a command, which would otherwise just find fewer or none.
 
-use super::query::read_fact;
+use super::facts::Facts;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, quoted_table, values};
 use crate::outbox::table::row_security::{hidden_from, lacks_policy, passes};
 
 const WHAT: &str = "reading the table's policies";
@@ -19,14 +18,11 @@ pub(crate) fn report_hidden_rows(outbox: &mut Outbox, commands: &'static [&'stat
 
 /// Returns whether the role's policies may hide rows. Fails if it has no policy for one of the SQL `commands`.
 pub(crate) fn may_hide_rows(outbox: &mut Outbox, commands: &'static [&'static str]) -> Result<bool> {
-    let table = outbox.table().clone();
-    let parameters = values![table = quoted_table(&table)];
-    let is_active: bool =
-        read_fact(outbox, WHAT, sql::row_security::IS_ACTIVE, parameters)?.get("is_active")?;
-    if !is_active {
+    if !Facts::of(outbox, WHAT)?.has_row_security {
         return Ok(false);
     }
 
+    let table = outbox.table().clone();
     let (denial, sees_all) = outbox.ask(WHAT, move |client| {
         if lacks_policy(client, &table, commands)? {
             return Ok((hidden_from(client, &table, commands)?, false));

@@ -13,6 +13,7 @@ mod change;
 pub(crate) mod checkpoint;
 mod edit;
 pub(crate) mod erase;
+pub(crate) mod facts;
 pub(crate) mod filter;
 mod hidden;
 pub(crate) mod list;

@@ -11,6 +11,9 @@ use crate::outbox::sql::{self, values};
 const ROW: &str = "row:";
 const EVENT: &str = "event:";
 
+/// Any join is quick for this many events, so their lookup needs no transaction with settings of its own.
+const FEW_EVENTS: usize = 10;
+
 /// Returns the matching row ids for each of `names`. A name is a row id, an event id, `row:ID` or `event:ID`. An
 /// event id matches several rows if the event has one row for each destination.
 ///
@@ -42,8 +45,11 @@ pub(crate) fn rows_of(outbox: &mut Outbox, events: &[Reference]) -> Result<Vec<V
     let parameters = values![event_ids, ids];
 
     let mut rows = vec![Vec::new(); events.len()];
-    let query = Query::new("looking for events", sql::operate::NAMED, parameters);
-    for found in query.after(sql::operate::WITHOUT_LOOPS).rows(outbox)? {
+    let mut query = Query::new("looking for events", sql::operate::NAMED, parameters);
+    if events.len() > FEW_EVENTS {
+        query = query.after(sql::operate::WITHOUT_LOOPS);
+    }
+    for found in query.rows(outbox)? {
         let index = found.count("place")? as usize - 1;
         if let Some(event_rows) = rows.get_mut(index) {
             event_rows.push(found.get("id")?);

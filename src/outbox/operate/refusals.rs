@@ -81,7 +81,7 @@ struct Counted {
 pub(crate) fn refusals(outbox: &mut Outbox) -> Result<Refusals> {
     let parameters = values![rows_max = bigint(EVENTS_MAX), retried = RETRIED, resent = RESENT];
     let query = Query::new("grouping dead and refused events", sql::status::REFUSALS, parameters);
-    let rows = query.after(sql::status::NO_WORKERS).rows(outbox)?;
+    let rows = query.rows(outbox)?;
     let counted = rows.iter().map(Counted::read).collect::<Result<Vec<_>>>()?;
     Ok(grouped(&counted))
 }

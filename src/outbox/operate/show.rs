@@ -4,7 +4,7 @@
 use std::fmt;
 
 use super::filter::Reference;
-use super::list::{Listed, text};
+use super::list::{self, Listed, text};
 use super::named::rows_of;
 use super::query::{Fields, Query};
 use super::standing::{Moment, Standing};
@@ -15,7 +15,8 @@ use crate::message::secret::has_mark;
 use crate::message::{ERASED, Message, SECRET};
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::StoredBytes;
-use crate::outbox::sql::{self, quoted_table, values};
+use crate::outbox::sql::{self, quoted_table, render, values};
+use crate::outbox::table::definition::column_names;
 use crate::route::RouteTable;
 
 /// The arguments of [`Outbox::show`].
@@ -108,16 +109,8 @@ impl Shown {
 }
 
 pub(super) fn show(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
-    let mut rows = rows_of(outbox, std::slice::from_ref(&show.event))?.concat();
-    if rows.is_empty() {
-        // `Reference::parse` reads every number as a row id. No row has this id, so the number is tried as an event id.
-        if let Reference::Row(id) = &show.event {
-            rows = rows_of(outbox, &[Reference::Event(id.to_string())])?.concat();
-        }
-    }
-    let Some(&id) = rows.first() else { return Ok(None) };
-
-    let Some(mut shown) = alone(outbox, id, show.payload)? else { return Ok(None) };
+    let Some(mut shown) = find(outbox, show)? else { return Ok(None) };
+    let id = shown.listed.id;
     if shown.standing.awaits_claim() && shown.listed.ordering_key.is_some() {
         if let Some(Shown { listed: Listed { id, status, .. }, standing, .. }) = blocker(outbox, id)? {
             shown.standing = Standing::HeldBack { id, status, because: Box::new(standing) };
@@ -126,12 +119,39 @@ pub(super) fn show(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
     Ok(Some(shown))
 }
 
+fn find(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
+    if let Reference::Row(id) = show.event {
+        if let Some(shown) = alone(outbox, id, show.payload)? {
+            return Ok(Some(shown));
+        }
+    }
+
+    let event_id = match &show.event {
+        Reference::Event(id) => id.clone(),
+        // `Reference::parse` reads every number as a row id. No row has this id, so the number is tried as an event id.
+        Reference::Row(id) => id.to_string(),
+    };
+    match rows_of(outbox, &[Reference::Event(event_id)])?.concat().first() {
+        Some(&id) => alone(outbox, id, show.payload),
+        None => Ok(None),
+    }
+}
+
 pub(super) fn head(outbox: &mut Outbox, key: String) -> Result<Option<Shown>> {
     let query =
         Query::new("looking for the first event of an ordering key", sql::show::KEY_HEAD, values![key]);
     let found = query.rows(outbox)?;
     let Some(head) = found.first() else { return Ok(None) };
     alone(outbox, head.get("id")?, false)
+}
+
+/// Reads the whole row at once, and tries its columns one by one only if that fails.
+pub(super) fn unreadable(outbox: &mut Outbox, row: i64) -> Result<Vec<(&'static str, &'static str)>> {
+    let text = render(sql::show::READ_COLUMN, &[("column", &column_names().join(", "))]);
+    match Query::new("reading an event", text, values![id = row]).attempt(outbox)? {
+        Ok(_) => Ok(Vec::new()),
+        Err(_) => list::unreadable(outbox, row),
+    }
 }
 
 /// Returns the earlier event with the same ordering key that holds back the row `id`. That is the first event that
@@ -158,7 +178,7 @@ fn alone(outbox: &mut Outbox, id: i64, payload: bool) -> Result<Option<Shown>> {
     let found = match show_query(outbox, id, payload, &[]).attempt(outbox)? {
         Ok(found) => found,
         Err(_) => {
-            unreadable.extend(outbox.unreadable(id)?.into_iter().map(|(column, _)| column));
+            unreadable.extend(list::unreadable(outbox, id)?.into_iter().map(|(column, _)| column));
             show_query(outbox, id, payload, &unreadable).rows(outbox)?
         }
     };

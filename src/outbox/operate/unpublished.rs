@@ -54,7 +54,7 @@ pub(crate) fn before(outbox: &mut Outbox, end: TableEnd, dead_since: Instant) ->
         drain_age = seconds(passed),
         dead_within = seconds(dead_since.elapsed()),
     ];
-    let query = Query::new(WHAT, sql::flush::UNPUBLISHED, values).after(sql::status::NO_WORKERS);
+    let query = Query::new(WHAT, sql::flush::UNPUBLISHED, values);
 
     let mut groups = Vec::new();
     for row in query.rows(outbox)? {

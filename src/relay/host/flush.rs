@@ -88,7 +88,7 @@ impl Flush<'_> {
             }
             Ok((end, left))
         };
-        match self.outbox.lend_pool_and_wait(read, || Instant::now() >= until)? {
+        match self.outbox.lend_pool_and_wait(|outbox| outbox.together(read), || Instant::now() >= until)? {
             Ok((end, left)) => {
                 self.end = Some(end);
                 Some(Ok(left))

@@ -89,7 +89,9 @@ impl Retention {
             let scope = ChangeScope { began: outbox.now()?, last: i64::MAX, looks_past_limit: false };
             purge_by_retention(outbox, &purge, scope, &mut should_continue)
         };
-        let Some(result) = outbox.lend_pool_and_wait(work, is_cancelled) else { return };
+        let Some(result) = outbox.lend_pool_and_wait(|outbox| outbox.together(work), is_cancelled) else {
+            return;
+        };
 
         if let Ok(Changes { why_kept: Some(why), .. }) = &result {
             if !self.has_warned_of_kept {
