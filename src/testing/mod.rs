@@ -9,6 +9,7 @@ mod debug_output;
 #[cfg(any(test, fuzzing))]
 pub mod properties;
 pub mod publishing;
+pub mod questions;
 #[cfg(test)]
 pub(crate) mod remedies;
 pub mod settles;

@@ -18,6 +18,7 @@ mod pooler;
 mod prepared;
 mod probe;
 mod psql;
+mod questions;
 mod races;
 mod refusing;
 mod refusing_bounds;
