@@ -37,7 +37,8 @@ pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
                 "headers have {size} bytes as JSON text, at most {HEADERS_TEXT_MAX} can be sent"
             ));
         }
-        Headers::Json(text) => parse_exactly(text).map_err(|error| unreadable(&error))?,
+        Headers::Json(text) => parse_exactly(text)
+            .map_err(|_| format!("headers are not readable as JSON of at most {DEPTH_MAX} levels"))?,
     };
     match json {
         Value::Object(mut headers) => {
@@ -47,14 +48,6 @@ pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
         Value::Null => Ok(Map::new()),
         _ => Err("headers are not a JSON object".into()),
     }
-}
-
-/// Says why the headers could not be parsed. `serde_json` has no error category for its limit on the depth.
-fn unreadable(error: &serde_json::Error) -> String {
-    if error.to_string().starts_with("recursion limit") {
-        return format!("headers are nested too deeply, at most {DEPTH_MAX} levels can be sent");
-    }
-    "headers are not readable as JSON".into()
 }
 
 pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {
