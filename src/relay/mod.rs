@@ -479,8 +479,8 @@ impl Relay {
         tick
     }
 
-    /// Returns the problems of the table after [`Relay::once`], which has ended with `trouble`. The table is not checked
-    /// again if it had no problem at the start of a short run.
+    /// Returns the problems of the table after [`Relay::once`], which has ended with `trouble`. The table is not
+    /// checked again if it had no problem at the start of a short run.
     pub(crate) fn table_findings(&mut self, trouble: Option<&Trouble>) -> Result<Vec<Finding>, Error> {
         let was_sound = self.engine.table.found_sound.is_some_and(|at| at.elapsed() < INSPECT_MIN);
         if was_sound && trouble.is_none() {

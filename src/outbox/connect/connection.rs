@@ -32,7 +32,8 @@ pub(super) struct OpenTransaction {
     began: Instant,
 }
 
-/// A session's client, with the transaction that is open on it. Its methods block, so only the session's thread has one.
+/// A session's client, with the transaction that is open on it. Its methods block, so only the session's thread has
+/// one.
 pub(crate) struct Connection<'a> {
     pub(super) client: &'a mut Client,
     /// The SQL that opens a transaction and sets its timeouts.
