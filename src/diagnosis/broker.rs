@@ -45,12 +45,12 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
 }
 
 /// Returns the findings about the broker, and records in each route's `there` whether its destination exists.
-/// `knows_routes` is false if `routes` may not be those of the relay.
+/// `knows_routes` is false if `routes` may not be those of the relay. `inspector` is `None` if the table is unusable.
 pub(super) fn check(
     settings: &Settings,
     routes: &mut [Routed],
     knows_routes: bool,
-    has_table: bool,
+    inspector: Option<&mut Inspector>,
 ) -> Vec<Finding> {
     let url = settings.amqp_url.expose();
     let began = Instant::now();
@@ -61,8 +61,8 @@ pub(super) fn check(
     };
     let mut findings = vec![reached(url, began.elapsed())];
     findings.extend(nodes(&survey));
-    if has_table {
-        findings.push(relays(settings, &survey.session.connected_to));
+    if let Some(inspector) = inspector {
+        findings.push(relays(inspector, &survey.session.connected_to));
     }
 
     let mut session = survey.session;
@@ -125,8 +125,8 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
 }
 
 /// Returns the finding that says whether a relay on this table stands by, or has another broker.
-fn relays(settings: &Settings, connected_to: &ConnectedNode) -> Finding {
-    let peers = match Inspector::with(settings).peers(split::facts(connected_to, "check", None)) {
+fn relays(inspector: &mut Inspector, connected_to: &ConnectedNode) -> Finding {
+    let peers = match inspector.peers(split::facts(connected_to, "check", None)) {
         Ok(peers) => peers,
         Err(error) => {
             let text = format!("not checked: {}", error.what());

@@ -29,21 +29,26 @@ const STRAYS_ROWS: i64 = 100_000;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Returns the findings of `check` about the events. None is an error, because none keeps a relay from sending.
-/// `could_send` is true if the other checks found nothing that would stop a relay.
-pub(super) fn check(settings: &Settings, could_send: bool) -> Vec<Finding> {
-    let mut outbox = Outbox::with(settings);
+/// `could_send` is true if the other checks found nothing that would stop a relay. `peers` must have been
+/// compared with the routes of `settings`.
+pub(super) fn check(
+    outbox: &mut Outbox,
+    settings: &Settings,
+    peers: &Peers,
+    could_send: bool,
+) -> Vec<Finding> {
+    compare_with(outbox, peers);
     let failed = |error| vec![super::database::failed(ITEM, &error)];
-    let findings = of_backlog(&mut outbox, settings, could_send).unwrap_or_else(failed);
+    let findings = of_backlog(outbox, settings, could_send).unwrap_or_else(failed);
     let as_warning = |finding: Finding| match finding.state {
         State::Ok => finding,
         _ => Finding { item: ITEM, state: State::Warning, ..finding },
     };
-    findings.into_iter().map(as_warning).chain(outlived_retention(&mut outbox, settings)).collect()
+    findings.into_iter().map(as_warning).chain(outlived_retention(outbox, settings)).collect()
 }
 
 fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Result<Vec<Finding>> {
     let table = &settings.database.table;
-    compare_with_relays(outbox)?;
     let backlog = sample_backlog(outbox)?;
     let keys = outbox.blocked_keys()?;
     // `check` runs seldom, so it can afford an exact count and a longer search.

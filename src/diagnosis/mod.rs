@@ -24,8 +24,7 @@ use crate::config::read::Input;
 use crate::config::settings::{Settings, part};
 use crate::error::finding::{Finding, State};
 use crate::error::item;
-use crate::outbox::Outbox;
-use crate::outbox::inspect::Inspector;
+use crate::outbox::inspect::{Inspector, Peers};
 use crate::route;
 use split::OtherRoutes;
 
@@ -86,17 +85,16 @@ pub(crate) fn check(subject: &Subject) -> Report {
     findings.extend(queues::needless_max(settings));
 
     let mut kinds = None;
-    let mut other_routes = None;
+    let mut peers = Peers::default();
+    let mut inspector = Inspector::with(settings);
     if *has_database {
-        let mut inspector = Inspector::with(settings);
         match database::check(&settings.database, &mut inspector, &mut findings) {
             Some(_) if !subject.has_table => findings.push(table::unknown(&settings.database.table)),
             Some(role) => {
                 kinds = table::check(settings, &mut inspector, &role, &mut findings);
-                if kinds.is_some() && subject.has_routing {
+                if kinds.is_some() {
                     // The check of the broker asks for the relays too, and reports it if that fails.
-                    let peers = inspector.peers(OtherRoutes::facts(&settings.routing)).unwrap_or_default();
-                    other_routes = OtherRoutes::of(&settings.routing, &peers);
+                    peers = inspector.peers(OtherRoutes::facts(&settings.routing)).unwrap_or_default();
                 }
                 if settings.listen {
                     findings.extend(listen::check(settings));
@@ -106,11 +104,13 @@ pub(crate) fn check(subject: &Subject) -> Report {
         }
     }
     if let Some(kinds) = &mut kinds {
-        findings.extend(table::or_failure(item::SOURCE, sources::check(settings, kinds)));
+        findings.extend(table::or_failure(item::SOURCE, sources::check(inspector.outbox(), settings, kinds)));
     }
 
     let mut routes = Vec::new();
+    let mut other_routes = None;
     if subject.has_routing {
+        other_routes = OtherRoutes::of(&settings.routing, &peers);
         let kinds = kinds.as_deref().unwrap_or_default();
         findings.extend(routing::dropping(settings, kinds));
         routes = routing::destinations(settings, kinds);
@@ -118,7 +118,12 @@ pub(crate) fn check(subject: &Subject) -> Report {
     if *has_broker {
         let knows_routes =
             subject.has_routing && other_routes.as_ref().is_none_or(|other| !other.are_unknown);
-        findings.extend(broker::check(settings, &mut routes, knows_routes, kinds.is_some()));
+        findings.extend(broker::check(
+            settings,
+            &mut routes,
+            knows_routes,
+            kinds.is_some().then_some(&mut inspector),
+        ));
     }
     let of_routes: Vec<_> = routes.iter().filter_map(Routed::finding).collect();
     match other_routes {
@@ -136,9 +141,9 @@ pub(crate) fn check(subject: &Subject) -> Report {
     if kinds.is_some() {
         // The warning that no relay seems to run is left out if an error already explains why events wait.
         let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);
-        findings.extend(events::check(settings, could_send));
-        let unerased =
-            secrets::unerased(&mut Outbox::with(settings), alerts::usually_late_after(settings), true);
+        let outbox = inspector.outbox();
+        findings.extend(events::check(outbox, settings, &peers, could_send));
+        let unerased = secrets::unerased(outbox, alerts::usually_late_after(settings), true);
         findings.extend(unerased.unwrap_or_else(|error| Some(database::unchecked(secrets::ITEM, &error))));
     }
     Report { findings, routes }

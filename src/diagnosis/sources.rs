@@ -34,12 +34,15 @@ pub(crate) fn survey(outbox: &mut Outbox, counting: Counting) -> Result<Vec<Surv
 
 /// Returns the findings of `check` about the sources' SQL expressions, privileges, indexes and messages. Also counts
 /// the first pending rows into `kinds`, so that their routes are checked too.
-pub(super) fn check(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Vec<Finding>> {
-    let mut outbox = Outbox::with(settings);
+pub(super) fn check(
+    outbox: &mut Outbox,
+    settings: &Settings,
+    kinds: &mut Vec<EventKind>,
+) -> Result<Vec<Finding>> {
     let mut unsendable = BTreeMap::new();
     let late_after = alerts::usually_late_after(settings);
     let counting = Counting::PendingAndLate(late_after);
-    let checked = source::check(&mut outbox, &settings.sources, counting, ROUTED_MAX, |table, mut row| {
+    let checked = source::check(outbox, &settings.sources, counting, ROUTED_MAX, |table, mut row| {
         let payload = row.take_payload();
         let will_expire = row.event.expires_in == Some(Duration::ZERO) || row.event.over_max_age;
         if let Err(refusal) = Message::of(&row, payload, &settings.routing) {

@@ -348,16 +348,25 @@ impl PooledSession {
             table::zones::require_known(connection, &definition, &configured, age)?;
             Ok(definition)
         })?;
+        Ok(Self::of_checked(session, Arc::new(definition), database, claim))
+    }
 
+    /// Adapts the SQL statements to a table that has passed the checks of a new session.
+    pub(super) fn of_checked(
+        session: DatabaseSession,
+        definition: Arc<TableDefinition>,
+        database: &Database,
+        claim: Option<&Settings>,
+    ) -> Self {
         let on_dead = claim.map(|settings| settings.on_dead).unwrap_or_default();
         let deletes = claim.is_some_and(Settings::deletes_confirmed);
         let mut statements = Statements::new(database, on_dead, definition.capabilities()).deleting(deletes);
         statements.has_transaction_timeout = session.has_transaction_timeout;
-        Ok(Self {
+        Self {
             idle_polls: IdlePolls::new(database, statements.capabilities),
             session,
             statements: Arc::new(statements),
-            definition: Arc::new(definition),
+            definition,
             opened: Instant::now(),
             is_direct: false,
             has_announced: false,
@@ -365,7 +374,7 @@ impl PooledSession {
             ahead: None,
             begun: None,
             _member: Weak::new(),
-        })
+        }
     }
 }
 

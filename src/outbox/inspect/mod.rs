@@ -16,12 +16,15 @@ use crate::config::Settings;
 use crate::config::url::database::tls::Protection;
 use crate::error::Result;
 
+use super::Outbox;
 use super::connect::connection::{Connection, Question};
 use super::connect::failure::failure;
 use super::connect::opener::SessionOpener;
 use super::connect::session::DatabaseSession;
+use super::pool::PooledSession;
 use super::sql::Capabilities;
 use super::table::definition::TableDefinition;
+use super::table::zones::{self, Age};
 
 pub(crate) use durability::{Durability, durability};
 pub(crate) use peers::{
@@ -38,6 +41,8 @@ pub(crate) struct Inspector {
     config: Settings,
     opening: SessionOpener,
     session: Option<DatabaseSession>,
+    /// Takes the session over, for the checks that need a complete table.
+    outbox: Outbox,
     /// The table's columns, once `payload_type` has found them complete.
     definition: Option<Arc<TableDefinition>>,
     /// The ids of the rows that the method `unreadable` could not read.
@@ -47,7 +52,10 @@ pub(crate) struct Inspector {
 impl Inspector {
     /// Creates an inspector. It opens its session when the first query needs one.
     pub(crate) fn with(settings: &Settings) -> Self {
+        let mut outbox = Outbox::with(settings);
+        outbox.pool.is_sharing = true;
         Self {
+            outbox,
             database: settings.database.clone(),
             config: settings.clone(),
             opening: SessionOpener::default(),
@@ -67,6 +75,24 @@ impl Inspector {
         let session = self.session.insert(session);
         session.is_sharing = true;
         Ok(session)
+    }
+
+    /// Returns an outbox whose questions share transactions, and gives up the inspector's own session. The outbox
+    /// continues on that session, unless it needs one with a time zone, or has to refuse the table for lack of one.
+    pub(crate) fn outbox(&mut self) -> &mut Outbox {
+        let age = Age::of(self.config.max_age);
+        match (self.session.take(), &self.definition) {
+            (Some(session), Some(definition))
+                if self.database.time_zone.is_none() && !zones::decide_events(definition, age) =>
+            {
+                let definition = Arc::clone(definition);
+                let pooled =
+                    PooledSession::of_checked(session, definition, &self.database, Some(&self.config));
+                self.outbox.pool.idle.push(pooled);
+            }
+            (session, _) => close(session),
+        }
+        &mut self.outbox
     }
 
     /// Returns the properties of the table that statements depend on, or defaults if the table has not been read.
@@ -107,9 +133,14 @@ impl Inspector {
 
 impl Drop for Inspector {
     fn drop(&mut self) {
-        if let Some(session) = &mut self.session {
-            // A session that is lost has no transaction left.
-            let _ = session.stop_sharing();
-        }
+        close(self.session.take());
+        self.outbox.pool.stop_sharing();
+    }
+}
+
+fn close(session: Option<DatabaseSession>) {
+    if let Some(mut session) = session {
+        // A session that is lost has no transaction left to end.
+        let _ = session.stop_sharing();
     }
 }

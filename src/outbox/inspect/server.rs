@@ -124,7 +124,18 @@ impl Inspector {
     /// Returns the sessions of the relays on this table, compared with `facts`.
     pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Peers> {
         let table = quoted_table(&self.database.table);
-        self.ask(peers::WHAT, move |client| peers::look(client, &table, facts))
+        let look = move |client: &mut Client| peers::look(client, &table, facts);
+        let found = self.outbox().with_session(|pooled| {
+            let look = look.clone();
+            pooled.session.on_connection(peers::WHAT, move |connection| {
+                connection.ask_fact(look).map_err(|error| failure(peers::WHAT, &error))
+            })
+        });
+        match found {
+            // An outbox opens no session if the time zone is unknown, but this question needs no zone.
+            Err(error) if error.kind() == Kind::Configuration => self.ask(peers::WHAT, look),
+            found => found,
+        }
     }
 
     /// Returns the transactions and replication slots that keep vacuum from removing dead rows. The arguments are those

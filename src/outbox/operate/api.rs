@@ -15,7 +15,7 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::read_only::read_only_scope;
-use crate::outbox::table::advice::{self, Depth};
+use crate::outbox::table::advice;
 
 /// These methods find events.
 impl Outbox {
@@ -242,7 +242,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn advice(&mut self) -> Result<Vec<String>> {
-        let findings = self.together(|outbox| advice::reread_findings(outbox, Depth::Quick))?;
+        let findings = self.together(advice::reread_findings)?;
         Ok(findings.iter().map(Finding::to_string).collect())
     }
 

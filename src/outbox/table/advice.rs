@@ -26,12 +26,12 @@ pub(crate) fn quick_findings(outbox: &mut Outbox) -> Result<Vec<Finding>> {
     })
 }
 
-/// Reads the table's columns again, and returns the findings of the checks at this depth.
-pub(crate) fn reread_findings(outbox: &mut Outbox, depth: Depth) -> Result<Vec<Finding>> {
+/// Reads the table's columns again, and returns the findings of the quick checks.
+pub(crate) fn reread_findings(outbox: &mut Outbox) -> Result<Vec<Finding>> {
     let settings = outbox.config.clone();
     outbox.with_session(|pooled| {
         let settings = settings.clone();
-        pooled.session.on_connection(WHAT, move |connection| findings(connection, &settings, depth))
+        pooled.session.on_connection(WHAT, move |connection| findings(connection, &settings, Depth::Quick))
     })
 }
 

@@ -137,7 +137,7 @@ impl Applied {
         })
     }
 
-    /// Returns the findings of all checks of the table, for a relay on `database` whose other settings are the defaults.
+    /// Returns the findings of all checks of the table, for a relay on `database` with default settings.
     pub(crate) fn findings(self, database: &Database) -> Result<Vec<Finding>> {
         let Self { mut session, known, .. } = self;
         let settings = Settings { database: database.clone(), ..Settings::defaults() };

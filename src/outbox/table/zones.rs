@@ -34,7 +34,7 @@ pub(super) fn concern_appends(definition: &TableDefinition) -> bool {
 }
 
 /// Returns true if a column without a zone decides when an event is sent or expires.
-fn decide_events(definition: &TableDefinition, age: Age) -> bool {
+pub(crate) fn decide_events(definition: &TableDefinition, age: Age) -> bool {
     lacks_zone(definition, "expired_at")
         || lacks_zone(definition, "available_at")
         || (age == Age::Limited && lacks_zone(definition, "created_at"))

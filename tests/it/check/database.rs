@@ -87,6 +87,21 @@ fn check_names_a_revoked_catalog_or_function_and_does_not_refer_to_itself() {
     told().ends(0).is("snapshots", "ok", &[]).is("grants", "ok", &[]).is("table", "ok", &[]);
 }
 
+/// The second session of `check` is the test for a pooler.
+#[test]
+fn check_opens_two_sessions_even_if_a_question_is_denied_and_init_opens_one() {
+    let mut world = World::new();
+    let proxy = world.proxy_database();
+    assert_eq!(world.outboxd(&["init"]).code, Some(0));
+    assert_eq!(proxy.accepted(), 1);
+
+    let role = world.create_role("select, update");
+    world.sql("revoke execute on function pg_catalog.pg_relation_size(regclass) from public");
+    let told = Told::by(&[], &servers_env(&role.url, &world.amqp_url));
+    told.ends(0).is("grants", "warning", &["pg_relation_size"]).is("events", "ok", &[]);
+    assert_eq!(proxy.accepted(), 1 + 2);
+}
+
 #[test]
 fn check_advises_a_grant_if_a_missing_privilege_prevents_opening_a_database_session() {
     let mut world = World::new();
