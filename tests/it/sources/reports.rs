@@ -170,9 +170,8 @@ fn a_report_holds_locks_on_only_one_tenants_tables_at_a_time() {
     let mut app = App::new(&[("table", "t_*.app"), ("pending", "not sent and is_alone(body)")]);
     app.sql(
         "create function is_alone(text) returns bool language plpgsql as $$ begin
-            assert count(distinct relnamespace) = 1 from pg_locks join pg_class on oid = relation
+            return count(distinct relnamespace) = 1 from pg_locks join pg_class on oid = relation
                 where pid = pg_backend_pid() and relnamespace::regnamespace::text like 't\\_%';
-            return true;
         end $$",
     );
     for schema in ["t_1", "t_2", "t_3"] {
@@ -182,9 +181,8 @@ fn a_report_holds_locks_on_only_one_tenants_tables_at_a_time() {
             create index on {schema}.app (id) where not sent; insert into {schema}.app (body) values ('x')"
         ));
     }
-    let status = app.status();
-    assert!(status["pending"] == 3 && status["warnings"][0].is_null(), "{status}");
-    assert_eq!(app.problems(), []);
+    assert_eq!(app.status()["pending"], 3);
+    says(&app.json("check").to_string(), &["t_*.app: 3 pending"]);
 }
 
 #[test]
