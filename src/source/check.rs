@@ -76,7 +76,7 @@ fn examine(pooled: &mut PooledSession, tables: &[ListedTable], counting: Countin
         let table = listed.described()?;
         let rows = survey.fill(pooled, table, counting)?;
 
-        let of_index = index::missing(pooled, table)?;
+        let of_index = index::missing(pooled, table, &rows)?;
         let of_payloads = large_objects(pooled, table, &rows)?;
         survey.findings.extend(of_index.into_iter().chain(of_payloads).map(|why| table.warning(why)));
 

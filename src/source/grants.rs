@@ -63,8 +63,8 @@ fn lacking(row: &Row) -> QueryResult<Error> {
     Ok(problem("the role lacks privileges", remedy).of_kind(Kind::Denied(Server::Database)))
 }
 
-/// Returns a finding for each table of all sources whose rows the role may not move into `outbox`. Unlike a survey, this
-/// works for a role that may not read the outbox.
+/// Returns a finding for each table of all sources whose rows the role may not move into `outbox`. Unlike a survey,
+/// this works for a role that may not read the outbox.
 pub(crate) fn missing_grants(settings: &Settings, outbox: &TableName) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for source in &settings.sources {

@@ -1,5 +1,5 @@
-//! Lists a source's tables for a survey, and asks the catalog about many of them at once. Planning a query on the catalog
-//! takes longer than running it, so a query for each of a thousand tenants would be slow even with a near server.
+//! Lists a source's tables for a survey, and asks the catalog about many of them at once. Planning a query on the
+//! catalog takes longer than running it, so a query for each of many tenants would be slow even with a near server.
 
 use std::collections::HashMap;
 
@@ -103,8 +103,8 @@ pub(super) fn expressions(tables: &[&SourceTable], key: &str) -> Vec<String> {
 pub(super) struct Answers(HashMap<u32, SourceResult<Row>>);
 
 impl Answers {
-    /// Runs `statement` for groups of the existing `tables`. If it fails for a group, it is run for each of those tables
-    /// alone, so that one table's fault spoils no other.
+    /// Runs `statement` for groups of the existing `tables`. If it fails for a group, it is run for each of those
+    /// tables alone, so that one table's fault spoils no other.
     ///
     /// The statement gets the tables' oids as `$oids`, and returns at most one row for each, with the oid as
     /// `table_oid`. It must keep no lock. `values_of` is given a group's first table, and the whole group.

@@ -45,9 +45,9 @@
 //!   drain has no room, and `busy_keys` lets it go past the ordering keys that use up that room.
 //! - **Errors.** `fault` says whether a row, the table or the session is to blame, and `expressions` which key of the
 //!   `[[source]]`. `group` joins the findings that many tenants have alike.
-//! - **Without moving.** `survey` serves `status` and a dry run, and `check` adds to it with the help of `due`, `grants`,
-//!   `index` and `tokens`. Both get their tables from `listed`, and a prediction from `done`. `newest` builds the events
-//!   of rows that were sent. `adopt` proposes a `[[source]]` for a table.
+//! - **Without moving.** `survey` serves `status` and a dry run, and `check` adds to it with the help of `due`,
+//!   `grants`, `index` and `tokens`. Both get their tables from `listed`, and a prediction from `done`. `newest` builds
+//!   the events of rows that were sent. `adopt` proposes a `[[source]]` for a table.
 
 #[cfg(feature = "cli")]
 pub(crate) mod adopt;

@@ -259,7 +259,7 @@ impl SourceTable {
         Ok(self.ask_with(pooled, &[source::BY_CTID], &with_constant(statement, &array))?.pop())
     }
 
-    /// Runs `work` in a transaction of its own. `work` runs on the session's thread, and so is given a copy of this table.
+    /// Runs `work` in a transaction of its own. `work` runs on the session's thread, and so gets a copy of this table.
     pub(super) fn transact<T: Send + 'static>(
         &self,
         pooled: &mut PooledSession,
