@@ -41,6 +41,7 @@ mod snapshot;
 mod sources;
 mod stages;
 mod takeover;
+mod trips;
 mod versus;
 mod writers;
 
@@ -55,8 +56,9 @@ use world::World;
 type Measure = fn(&World) -> Vec<Table>;
 
 /// Name, heading and code. The manual links to the headings.
-const GROUPS: [(&str, &str, Measure); 21] = [
+const GROUPS: [(&str, &str, Measure); 22] = [
     ("versus", "Beside a hand-written loop", versus::measure),
+    ("trips", "Round trips to the database", trips::measure),
     ("size", "Memory and size", size::measure),
     ("latency", "Latency", latency::measure),
     ("stages", "Both stages together", stages::measure),
