@@ -16,7 +16,7 @@ use crate::outbox::operate::alert_facts::dated_in_future;
 use crate::outbox::operate::alert_facts::without_status;
 use crate::outbox::operate::backlog::{backoff_end, has_finished_before, sample_backlog};
 use crate::outbox::operate::refusals::Refusals;
-use crate::outbox::{Backlog, BlockedKeys, Outbox, inspect};
+use crate::outbox::{Backlog, BlockedKeys, Outbox};
 use crate::publisher;
 use crate::shell;
 use crate::text::{self, at_least, counted};

@@ -8,11 +8,11 @@ use super::{ServerState, alerts, copies, queues, secrets, sources, split};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server};
+use crate::outbox::Outbox;
 use crate::outbox::copies::surroundings;
 use crate::outbox::inspect::{self, Peers};
 use crate::outbox::operate::alert_facts::AlertFacts;
 use crate::outbox::read_only::read_only_scope;
-use crate::outbox::{Outbox, inspect};
 use crate::publisher::{CLOSE_MAX, ConnectedNode, Session, State};
 use crate::source::{Counting, grouped};
 

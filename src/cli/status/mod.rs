@@ -131,12 +131,11 @@ fn read_database(
     // No figure depends on the routes, so they matter only if they show that the relay's configuration is missing.
     let other_routes = events::compare_with(outbox, &peers).filter(|other| other.are_unknown);
     // The snapshots are read before the events, because they share a transaction with the questions above.
-    let snapshots =
-        snapshot_holders(outbox, outbox::operate::SNAPSHOT_AGE, outbox::operate::SNAPSHOT_TRANSACTIONS);
+    let snapshots = snapshot_holders(outbox, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS);
 
     let counts = count(outbox, history);
-    let backlog = outbox::operate::backlog::sample_backlog(outbox)?;
-    let refusals = outbox::operate::refusals::refusals(outbox);
+    let backlog = sample_backlog(outbox)?;
+    let refusals = refusals(outbox);
     let full_queue =
         refusals.as_ref().ok().and_then(|refusals| events::full_queue(refusals, &config.amqp_url));
     let blocked = outbox.blocked_keys();
