@@ -9,17 +9,17 @@ use super::held::PendingRow;
 use super::listed::{Answers, ListedTable, expressions};
 use super::table::SourceTable;
 use super::tokens::{Token, joined, split, tokens, unwrapped};
-use super::transaction::Access;
+use super::transaction;
 use crate::error::{Error, Result};
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{inspect, survey, values};
+use crate::outbox::sql::{inspect, survey, values, with_constant};
 
 const FIX_DONE: &str = "fix `done` in the [[source]]; a row on which it fails is never sent";
 
 /// Makes the server plan `done`, which fails if its SQL is wrong or if the role may not run it.
 pub(super) fn plan(pooled: &mut PooledSession, table: &SourceTable) -> SourceResult<()> {
     let sql = table.sql_with(inspect::EXPLAIN, &[("statement", &table.done())]);
-    table.ask(pooled, Access::Scan, sql, values![rows = Vec::<String>::new()])?;
+    transaction::ask_as_writer(pooled, &table.found.name, with_constant(&sql, "array[]::text[]"))?;
     Ok(())
 }
 

@@ -34,7 +34,7 @@ pub(super) fn ask<T: Send + 'static>(
     access: Access,
     work: impl FnOnce(&mut Client, &mut Prepared) -> SourceResult<T> + Send + 'static,
 ) -> SourceResult<T> {
-    share(pooled, table, access, |client, prepared, beginning| {
+    share(pooled, quoted_table(table), access, |client, prepared, beginning| {
         if let Some(beginning) = beginning {
             client.batch_execute(&beginning).map_err(|error| Fault::Session(failure(WHAT, &error)))?;
         }
@@ -49,25 +49,43 @@ pub(super) fn ask_at_once(
     table: &TableName,
     steps: Vec<Step>,
 ) -> SourceResult<Vec<SimpleQueryRow>> {
+    share_at_once(pooled, quoted_table(table), steps)
+}
+
+/// Works like [`ask_at_once`], for a statement that locks `table` as a writer does. It joins no transaction that has
+/// read the table. Otherwise a migration that builds an index and then alters the table could fail with a deadlock.
+pub(super) fn ask_as_writer(
+    pooled: &mut PooledSession,
+    table: &TableName,
+    statement: String,
+) -> SourceResult<Vec<SimpleQueryRow>> {
+    share_at_once(pooled, format!("{} as a writer", quoted_table(table)), vec![Step::Text(statement)])
+}
+
+fn share_at_once(
+    pooled: &mut PooledSession,
+    subject: String,
+    steps: Vec<Step>,
+) -> SourceResult<Vec<SimpleQueryRow>> {
     // A transaction that nothing will share has its COMMIT in the same round trip.
     if !pooled.session.is_sharing {
         return run_at_once(pooled, Access::Scan, steps);
     }
-    share(pooled, table, Access::Scan, |client, prepared, beginning| {
+    share(pooled, subject, Access::Scan, |client, prepared, beginning| {
         Ok(prepared.run_together(client, beginning.map(Step::Text).into_iter().chain(steps))?)
     })
 }
 
+/// Runs `work` in a transaction that only questions with the same `subject` and `access` share.
 fn share<T: Send + 'static>(
     pooled: &mut PooledSession,
-    table: &TableName,
+    subject: String,
     access: Access,
     work: impl FnOnce(&mut Client, &mut Prepared, Option<String>) -> SourceResult<T> + Send + 'static,
 ) -> SourceResult<T> {
     let begin = begin(pooled, access);
-    let table = quoted_table(table);
     let result = pooled.session.on_connection_with_prepared(CALL_MAX, WHAT, move |connection, prepared| {
-        match connection.ask_about(&table, &begin, |client, beginning| work(client, prepared, beginning)) {
+        match connection.ask_about(&subject, &begin, |client, beginning| work(client, prepared, beginning)) {
             Err(Fault::Session(error)) => Err(error),
             answer => Ok(answer),
         }

@@ -185,6 +185,26 @@ fn a_report_holds_locks_on_only_one_tenants_tables_at_a_time() {
     says(&app.json("check").to_string(), &["t_*.app: 3 pending"]);
 }
 
+/// A transaction that has read a table, and then waits to lock it as a writer, can deadlock with a migration.
+#[test]
+fn a_report_plans_done_in_a_transaction_that_has_not_read_the_table() {
+    let mut app = App::new(&[("pending", "not sent and note_reading()"), ("done", "sent = is_unread()")]);
+    // The server calls an immutable function while it plans.
+    app.sql(
+        "create function note_reading() returns bool language plpgsql as $$ begin
+            return set_config('app.has_read', 'yes', true) = 'yes';
+        end $$;
+        create function is_unread() returns bool immutable language plpgsql as $$ begin
+            assert current_query() !~ 'explain' or current_setting('app.has_read', true) is distinct from 'yes';
+            return true;
+        end $$;
+        insert into app (body) values ('x')",
+    );
+    let status = app.status();
+    assert_eq!(status["pending"], 1);
+    assert_eq!(status["outages"][0], Value::Null);
+}
+
 #[test]
 fn check_takes_few_transactions_for_each_tenant() {
     const TENANTS: i64 = 60;
