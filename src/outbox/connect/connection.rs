@@ -30,6 +30,14 @@ pub(super) struct OpenTransaction {
     /// The statements that ran after the transaction's BEGIN, or `None` if no question can join the transaction.
     setup: Option<String>,
     began: Instant,
+    /// The last moment at which the session was outside any transaction between two round trips.
+    chain_began: Instant,
+}
+
+/// Returns for how long transactions may follow each other before a COMMIT travels alone. A pooler can serve another
+/// client, or pause, only after such a COMMIT. It costs a round trip, so it is rarer with a distant server.
+fn chain_max(round_trip: Duration) -> Duration {
+    (100 * round_trip).clamp(Duration::from_secs(1), Duration::from_secs(5))
 }
 
 /// A session's client, with the transaction that is open on it. Its methods block, so only the session's thread has
@@ -38,6 +46,7 @@ pub(crate) struct Connection<'a> {
     pub(super) client: &'a mut Client,
     /// The SQL that opens a transaction and sets its timeouts.
     pub(super) begin: &'a str,
+    pub(super) round_trip: Duration,
     pub(super) open: &'a mut Option<OpenTransaction>,
 }
 
@@ -55,7 +64,10 @@ impl Connection<'_> {
         self.begin_with(&[self.begin, session::READ_ONLY, setup].join(";\n"))?;
         let began = Instant::now();
         let answer = work(self.client)?;
-        *self.open = Some(OpenTransaction { setup: Some(setup.into()), began });
+        if let Some(open) = self.open {
+            open.setup = Some(setup.into());
+            open.began = began;
+        }
         Ok(answer)
     }
 
@@ -139,7 +151,13 @@ impl Connection<'_> {
 
     /// Returns the SQL that ends the open transaction and begins another. The new one counts as open from now on.
     fn beginning(&mut self, begin: &str) -> String {
-        match self.open.replace(OpenTransaction { setup: None, began: Instant::now() }) {
+        if self.open.as_ref().is_some_and(|open| open.chain_began.elapsed() >= chain_max(self.round_trip)) {
+            // If the session is lost, the BEGIN finds that out.
+            let _ = self.end();
+        }
+        let began = Instant::now();
+        let chain_began = self.open.as_ref().map_or(began, |open| open.chain_began);
+        match self.open.replace(OpenTransaction { setup: None, began, chain_began }) {
             Some(_) => format!("commit;\n{begin}"),
             None => begin.into(),
         }

@@ -119,6 +119,24 @@ fn a_library_call_leaves_no_lock_and_the_next_call_sees_a_new_event() {
     world.sql(LOCK);
 }
 
+#[test]
+fn a_long_run_of_questions_lets_the_other_clients_of_a_pooler_through() {
+    let pooler = Pooler::to(super::port(&Servers::shared().database().url), &["default_pool_size = 1"]);
+    let mut world = World::new();
+    world.database.url = pooler.url(&world.database.name);
+    let mut other = world.database.connect();
+    together(&mut Outbox::with(&world.settings()), |questions| {
+        assert_eq!(questions.ask(COUNT), Ok("0".into()));
+        let query = thread::spawn(move || other.batch_execute("select"));
+        let began = Instant::now();
+        while !query.is_finished() {
+            assert!(began.elapsed() < DEADLINE, "the other client has not had its turn");
+            assert_eq!(questions.ask("select count(*)::text from pg_sleep(0.3)"), Ok("1".into()));
+        }
+        query.join().unwrap().unwrap();
+    });
+}
+
 /// A pooler closes its server session if a client exits within a transaction.
 #[test]
 fn the_commands_work_behind_a_pool_of_one_and_leave_no_transaction_and_no_setting_behind() {
