@@ -55,9 +55,11 @@ impl Claimer {
 
 /// Returns whether the quick checks find no problem of the table. A check that fails must not keep events from being
 /// sent, so only a failure to open the session is an error.
+///
+/// A table whose ids can repeat is not checked here. That check reads the backlog, and could use up the run's time.
 fn is_sound(outbox: &mut Outbox) -> Result<bool> {
-    outbox.with_session(|_| Ok(()))?;
-    Ok(quick_findings(outbox).is_ok_and(|findings| findings.is_empty()))
+    let has_loose_ids = outbox.with_session(|pooled| Ok(pooled.statements.capabilities.loose_ids))?;
+    Ok(!has_loose_ids && quick_findings(outbox).is_ok_and(|findings| findings.is_empty()))
 }
 
 impl Store for Claimer {

@@ -137,6 +137,30 @@ fn a_long_run_of_questions_lets_the_other_clients_of_a_pooler_through() {
     });
 }
 
+/// The shared id appears only when the event is published, so the warning shows that the search came afterwards.
+#[test]
+fn once_sends_its_events_before_it_searches_the_backlog_for_shared_ids() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 1);
+    world.sql(
+        "alter table event_outbox drop constraint event_outbox_pkey;
+         create index on event_outbox (id);
+         create function share_an_id() returns trigger language plpgsql as $$ begin
+             insert into event_outbox (id, event_id, event_type, payload, status)
+             overriding system value values (900, 'a', 'any', '{}', 'DEAD'), (900, 'b', 'any', '{}', 'DEAD');
+             return null;
+         end $$;
+         create trigger share_an_id after update on event_outbox
+         for each row when (new.status = 'PUBLISHED') execute function share_an_id()",
+    );
+    let output = world.once(&[], 0);
+    assert!(
+        output.stdout.contains("published 1") && output.stderr.contains("share the id 900"),
+        "{output:?}"
+    );
+}
+
 /// A pooler closes its server session if a client exits within a transaction.
 #[test]
 fn the_commands_work_behind_a_pool_of_one_and_leave_no_transaction_and_no_setting_behind() {
