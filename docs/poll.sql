@@ -117,7 +117,9 @@ ordering_key, headers, exchange, routing_key, available_at, last_error, (
         + (least(octet_length(bare) - octet_length(replace(bare, ',', '')), 2000) ^ 2)::bigint / 4
     from (
         select octet_length(whole) as bytes, case
-            when octet_length(whole) - octet_length(replace(whole, ',', '')) < 256 then whole
+            when octet_length(whole) - octet_length(replace(whole, ',', '')) < 128
+                and octet_length(whole) - octet_length(replace(replace(whole, '{', ''), '[', '')) < 8
+                then whole
             else regexp_replace(whole, E'"(?:[^"\\\\]|\\\\.)*"', '', 'g')
         end as bare
         from (select headers::text collate "C" as whole offset 0) as stored
@@ -167,7 +169,7 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.015148885', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.036152121', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
@@ -331,7 +333,9 @@ ordering_key, headers, exchange, routing_key, available_at, last_error, (
         + (least(octet_length(bare) - octet_length(replace(bare, ',', '')), 2000) ^ 2)::bigint / 4
     from (
         select octet_length(whole) as bytes, case
-            when octet_length(whole) - octet_length(replace(whole, ',', '')) < 256 then whole
+            when octet_length(whole) - octet_length(replace(whole, ',', '')) < 128
+                and octet_length(whole) - octet_length(replace(replace(whole, '{', ''), '[', '')) < 8
+                then whole
             else regexp_replace(whole, E'"(?:[^"\\\\]|\\\\.)*"', '', 'g')
         end as bare
         from (select headers::text collate "C" as whole offset 0) as stored
@@ -382,7 +386,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.009692987', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.055425356', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,

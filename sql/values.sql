@@ -85,14 +85,17 @@ hashtextextended(
 -- $headers_max int4: in bytes. Headers with a longer text are not fetched, and yield null
 --
 -- Commas and brackets within strings are no values. Removing the strings is slow, so it is done only if the text has
--- many commas. `offset 0` keeps the planner from computing a text again for each use.
+-- so many commas or brackets that they would add over 4 kB. `offset 0` keeps the planner from computing a text again
+-- for each use.
 (
     select bytes
         + 640 * least(greatest(octet_length(bare) - octet_length(replace(replace(bare, '{', ''), '[', '')) - 1, 0), 2000)
         + (least(octet_length(bare) - octet_length(replace(bare, ',', '')), 2000) ^ 2)::bigint / 4
     from (
         select octet_length(whole) as bytes, case
-            when octet_length(whole) - octet_length(replace(whole, ',', '')) < 256 then whole
+            when octet_length(whole) - octet_length(replace(whole, ',', '')) < 128
+                and octet_length(whole) - octet_length(replace(replace(whole, '{', ''), '[', '')) < 8
+                then whole
             else regexp_replace(whole, E'"(?:[^"\\\\]|\\\\.)*"', '', 'g')
         end as bare
         from (select headers::text collate "C" as whole offset 0) as stored

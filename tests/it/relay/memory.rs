@@ -22,11 +22,13 @@ fn a_claim_takes_few_events_whose_headers_have_many_values_and_many_whose_header
             "(select jsonb_object_agg('h' || n, repeat('v', {length})) from generate_series(1, {count}) as n)"
         )
     };
+    let as_text = |part, count| format!("jsonb_build_object('text', repeat('{part}', {count}))");
     for (what, headers, expected) in [
         ("nested objects", format!("jsonb_build_object('lines', {LINES})"), 1..=12),
         ("2,000 values", flat(2_000, 1), 1..=12),
         ("2 kB of plain headers", flat(40, 40), 300..=300),
         ("the objects as one text", format!("jsonb_build_object('lines', {LINES}::text)"), 300..=300),
+        ("a text with many brackets and few commas", as_text("{[]},", 100), 300..=300),
     ] {
         let events = claimed(&headers);
         assert!(expected.contains(&events), "{what}: {events} events");
