@@ -147,7 +147,7 @@ fn an_event_with_headers_that_no_message_can_carry_becomes_dead_at_once() {
             "deep",
             "headers",
             "('{\"a\":' || repeat('[', 200) || repeat(']', 200) || '}')::jsonb",
-            "headers are nested too deeply",
+            "at most 127 levels",
         ),
     ];
     check(&mut world, &queue, &[], &rows);
