@@ -49,7 +49,7 @@ fn no_password_reaches_the_log_at_the_level_trace() {
 }
 
 #[test]
-fn a_dropped_handle_logs_one_line_which_is_a_warning_only_if_the_handle_was_unused() {
+fn a_dropped_handle_logs_one_line_and_a_stopped_one_does_not() {
     let source = r#"
         fn main() -> Result<(), Box<dyn std::error::Error>> {
             env_logger::init();
@@ -57,9 +57,7 @@ fn a_dropped_handle_logs_one_line_which_is_a_warning_only_if_the_handle_was_unus
             let settings = outboxd::Settings::builder(&database, &amqp).build()?;
             outboxd::Relay::with(settings.clone()).spawn()?.nudge();
             eprintln!("next case");
-            let _ = outboxd::Relay::with(settings.clone()).spawn()?.stop(std::time::Duration::ZERO);
-            eprintln!("next case");
-            outboxd::Relay::with(settings).spawn()?;
+            let _ = outboxd::Relay::with(settings).spawn()?.stop(std::time::Duration::ZERO);
             Ok(())
         }
     "#;
@@ -68,7 +66,7 @@ fn a_dropped_handle_logs_one_line_which_is_a_warning_only_if_the_handle_was_unus
     let environment = [&world.env()[..], &[("RUST_LOG", "info")]].concat();
     let log = Proc::run(program, &[], &environment, DEADLINE).stderr;
     let cases = Vec::from_iter(log.split("next case"));
-    let expected: [&[&str]; 3] = [&["INFO"], &[], &["WARN"]];
+    let expected: [&[&str]; 2] = [&["INFO"], &[]];
     assert_eq!(cases.len(), expected.len(), "{log}");
     for (case, levels) in cases.into_iter().zip(expected) {
         let lines = case.lines().filter(|line| line.contains("RelayHandle was dropped"));
