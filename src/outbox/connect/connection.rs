@@ -25,10 +25,12 @@ pub(crate) trait Question<T>: FnOnce(&mut Client) -> QueryResult<T> + Clone {}
 
 impl<T, F: FnOnce(&mut Client) -> QueryResult<T> + Clone> Question<T> for F {}
 
-/// A transaction that a question has left open, or that has failed.
+/// A transaction that a question or a rehearsal has left open, or that has failed.
 pub(super) struct OpenTransaction {
     /// The statements that ran after the transaction's BEGIN, or `None` if no question can join the transaction.
     setup: Option<String>,
+    /// The statement that ends the transaction. COMMIT rolls a failed transaction back too.
+    ending: &'static str,
     began: Instant,
     /// The last moment at which the session was outside any transaction between two round trips.
     chain_began: Instant,
@@ -124,16 +126,26 @@ impl Connection<'_> {
         Ok(done)
     }
 
+    /// Runs `work` in a transaction of its own that `begin` opens, and that is never committed. Its ROLLBACK travels
+    /// with the next BEGIN.
+    pub(crate) fn rehearse<T>(&mut self, begin: &str, work: impl FnOnce(&mut Client) -> T) -> QueryResult<T> {
+        self.begin_with(begin)?;
+        if let Some(open) = self.open {
+            open.ending = "rollback";
+        }
+        Ok(work(self.client))
+    }
+
     /// Returns the client outside any transaction, for work that begins and ends its own.
     pub(crate) fn client(&mut self) -> QueryResult<&mut Client> {
         self.end()?;
         Ok(self.client)
     }
 
-    /// Ends the open transaction, if there is one. COMMIT rolls a failed transaction back.
+    /// Ends the open transaction, if there is one.
     pub(crate) fn end(&mut self) -> QueryResult<()> {
         match self.open.take() {
-            Some(_) => self.client.batch_execute("commit"),
+            Some(open) => self.client.batch_execute(open.ending),
             None => Ok(()),
         }
     }
@@ -157,8 +169,8 @@ impl Connection<'_> {
         }
         let began = Instant::now();
         let chain_began = self.open.as_ref().map_or(began, |open| open.chain_began);
-        match self.open.replace(OpenTransaction { setup: None, began, chain_began }) {
-            Some(_) => format!("commit;\n{begin}"),
+        match self.open.replace(OpenTransaction { setup: None, ending: "commit", began, chain_began }) {
+            Some(earlier) => format!("{};\n{begin}", earlier.ending),
             None => begin.into(),
         }
     }

@@ -20,9 +20,6 @@ use crate::outbox::operate::{OldSnapshot, read_holders};
 use crate::outbox::read_only;
 use crate::outbox::sql::{self, ClientExt, from_row, limits_begin, quoted_table, values};
 
-/// The server's clock is read this many times. The reading with the shortest round trip is used, as the most exact.
-const CLOCK_READINGS: usize = 3;
-
 /// Facts about the server and our session.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ServerFacts {
@@ -37,7 +34,7 @@ pub(crate) struct ServerFacts {
     /// The shortest round trip to the server that was measured.
     pub(crate) round_trip: Duration,
     /// The number of seconds by which the server's clock is ahead of the local clock, or negative if it is behind. The
-    /// value is accurate to half of `round_trip`.
+    /// value is accurate to half of a round trip.
     pub(crate) clock_ahead_s: f64,
 }
 
@@ -47,13 +44,9 @@ impl Inspector {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub(crate) fn server(&mut self) -> Result<ServerFacts> {
-        self.ask("reading the server's version and clock", |client| {
-            let mut best = server_facts(client)?;
-            for _ in 1..CLOCK_READINGS {
-                best = std::cmp::min_by_key(best, server_facts(client)?, |facts| facts.round_trip);
-            }
-            Ok(best)
-        })
+        let at_login = self.session()?.round_trip;
+        let facts = self.ask("reading the server's version and clock", server_facts)?;
+        Ok(ServerFacts { round_trip: facts.round_trip.min(at_login), ..facts })
     }
 
     /// Tests whether the session may write. Nothing is written.

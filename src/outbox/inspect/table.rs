@@ -197,12 +197,10 @@ impl Inspector {
     pub(crate) fn probe(&mut self) -> Result<()> {
         let statements = self.statements();
         self.on_session(PROBING, move |connection| {
-            let failed = |error| failure(PROBING, &error);
-            let client = connection.client().map_err(failed)?;
-            let begun = client.batch_execute(&statements.of(sql::claim::BEGIN)).map_err(failed);
-            let probed = begun.and_then(|()| probe(client, &statements, &[], WriteProbe::Probe));
-            let undone = client.batch_execute("rollback").map_err(failed);
-            probed.and(undone)
+            let begin = statements.of(sql::claim::BEGIN);
+            connection
+                .rehearse(&begin, |client| probe(client, &statements, &[], WriteProbe::Probe))
+                .map_err(|error| failure(PROBING, &error))?
         })
     }
 
@@ -242,7 +240,7 @@ impl Inspector {
                     partition_indexes.iter().chain([&index]).any(|name| goes_along(&lines, name));
                 Ok(Plan { uses_index, index })
             };
-            connection.change_after(&begin, explain).map_err(|error| failure(what, &error))
+            connection.rehearse(&begin, explain).and_then(|plan| plan).map_err(|error| failure(what, &error))
         })
     }
 

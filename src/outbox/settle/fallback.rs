@@ -12,10 +12,12 @@ use crate::event::{Identity, Tally};
 use crate::outbox::connect::cause::{Cause, lacks_partition};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::words::is_inside;
-use crate::outbox::sql::{self, Prepared, integer, render, values};
+use crate::outbox::sql::{self, Prepared, integer, render, values, with_empty_arrays};
 use crate::policy::{self, Settlement};
 
-use super::{OutcomeArrays, RejectedRow, Settle, SettleResult, WHAT, confirms, settle_error};
+use super::{RejectedRow, Settle, SettleResult, WHAT, confirms, settle_error};
+
+const RELEASE_PART: &str = "release savepoint part";
 
 /// A settle stops searching for the rows that the table rejects after this time, so that it can still commit within the
 /// default shutdown `grace` of 10 s.
@@ -274,12 +276,13 @@ impl Settle<'_> {
     /// Writes one part within `limit`. The inner error says why the table has rejected the part. The outer error means
     /// that no row is to blame.
     fn write_part(&mut self, part: Part<'_>, limit: Duration) -> Result<Result<Tally>> {
+        self.execute(&begin_part(limit))?;
         // The write uses no prepared statement, because the error of an outdated one would be blamed on the rows.
-        match self.attempt(limit, |settle| settle.write(part, &mut Prepared::default()))? {
-            Ok(written) => Ok(Ok(written)),
-            Err(error) if affects_every_row(&error) => Err(settle_error(error)),
-            Err(error) => Ok(Err(rejection(&error))),
-        }
+        let error = match self.write(part, &mut Prepared::default()) {
+            Ok(written) => return self.execute(RELEASE_PART).map(|()| Ok(written)),
+            Err(error) => self.undo_part(error)?,
+        };
+        if affects_every_row(&error) { Err(settle_error(error)) } else { Ok(Err(rejection(&error))) }
     }
 
     pub(super) fn has_time(&self) -> bool {
@@ -293,28 +296,13 @@ impl Settle<'_> {
         // These two statements together write every column that any settle writes, so they need all of the settle's
         // privileges.
         for sql in [self.confirming(), sql::settle::FAILED] {
-            let updated = self.attempt(EMPTY_UPDATE_MAX, |settle| {
-                settle.update(sql, OutcomeArrays::default().parameters())
-            })?;
-            if let Err(error) = updated {
-                fail_if_table_wide(&error)?;
+            // Statements that share a round trip cannot have parameters.
+            let update = format!("{};\n{sql};\n{RELEASE_PART}", begin_part(EMPTY_UPDATE_MAX));
+            if let Err(error) = self.client.batch_execute(&with_empty_arrays(&self.statements.of(&update))) {
+                fail_if_table_wide(&self.undo_part(error)?)?;
             }
         }
         Ok(())
-    }
-
-    /// Calls `write` inside a savepoint, with `limit` as the statement timeout. The inner error means that the write
-    /// failed and was rolled back. The outer error means that the session is lost.
-    fn attempt<T>(
-        &mut self,
-        limit: Duration,
-        write: impl FnOnce(&mut Self) -> std::result::Result<T, postgres::Error>,
-    ) -> Result<std::result::Result<T, postgres::Error>> {
-        self.execute(&render(sql::settle::PART, &[("milliseconds", &limit.as_millis().to_string())]))?;
-        match write(self) {
-            Ok(written) => self.execute("release savepoint part").map(|()| Ok(written)),
-            Err(error) => self.undo_part(error).map(Err),
-        }
     }
 
     /// Rolls back to the savepoint of the part that failed with `error`, and returns that error. Fails if the session
@@ -328,6 +316,11 @@ impl Settle<'_> {
         }
         Ok(error)
     }
+}
+
+/// Returns the SQL that opens the savepoint for one write, with `limit` as the statement timeout.
+fn begin_part(limit: Duration) -> String {
+    render(sql::settle::PART, &[("milliseconds", &limit.as_millis().to_string())])
 }
 
 /// Fails if `error`, which came from an update of no rows, shows that the table or the server is unusable. An exception

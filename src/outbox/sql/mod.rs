@@ -25,7 +25,7 @@ use crate::message::HEADERS_TEXT_MAX;
 pub(super) use crate::text::quote_identifier;
 use crate::text::quote_literal;
 
-pub(crate) use named::{ClientExt, Values, columns, from_row, values, with_constant};
+pub(crate) use named::{ClientExt, Values, columns, from_row, values, with_constant, with_empty_arrays};
 pub(crate) use prepared::{Prepared, Step};
 
 include!(concat!(env!("OUT_DIR"), "/topics.rs"));

@@ -113,6 +113,15 @@ pub(crate) fn with_constant(statement: &str, constant: &str) -> String {
     around_markers.join(constant)
 }
 
+/// Puts an empty array in the place of each parameter. All parameters of the statement must be arrays.
+pub(crate) fn with_empty_arrays(statement: &str) -> String {
+    let piece = |(place, text): (usize, &str)| match text.split_once(' ') {
+        Some((_, kind)) if place % 2 == 1 => format!("(array[]::{kind})"),
+        _ => text.into(),
+    };
+    statement.split('\0').enumerate().map(piece).collect()
+}
+
 fn type_named(name: &str) -> Option<Type> {
     let (element, array) = TYPES.iter().find(|(element, _)| element.name() == name.trim_end_matches("[]"))?;
     Some(if name.ends_with("[]") { array.clone() } else { element.clone() })
