@@ -158,6 +158,8 @@ impl Replay {
     /// from the checkpoint, so at most one window arrives twice. If the interrupted run began over a day ago, the queue
     /// must be empty again, or [`allow_nonempty`](Self::allow_nonempty) be set.
     ///
+    /// If `window` is not set and the database is 10 ms away or more, a window holds up to 1,000 events.
+    ///
     /// # Errors
     /// Fails if a server cannot be reached or denies access, if the queue does not exist, if its name or the rate is
     /// invalid, if `retention` is zero, or if row security allows the role no row. The checkpoint survives an error,

@@ -41,6 +41,10 @@ const STREAM_LAG: Duration = Duration::from_secs(7);
 /// With a rate limit, a window holds only the events for about this many seconds, so that they are not sent in bursts.
 const BURST_SECONDS: f64 = 0.1;
 
+/// Each window costs about ten round trips to the database. From this round trip on, those take longer than the
+/// sending, so a window holds a whole page of the search, unless the user has set `window`.
+const FAR_ROUND_TRIP: Duration = Duration::from_millis(10);
+
 const NEEDS_WRITE_PERMISSION: &str = "the broker's user needs the write permission on amq.default";
 
 struct ReplayRun<'a> {
@@ -50,6 +54,8 @@ struct ReplayRun<'a> {
     session: Session,
     store: CheckpointStore,
     checkpoint: Checkpoint,
+    /// The number of events after which the checkpoint is saved, at the latest.
+    window_rows: usize,
     /// The queue's numbers of ready messages and of consumers when they were last read.
     seen_counts: Option<QueueCounts>,
     /// The number of events that had been sent when `seen_counts` was read.
@@ -92,6 +98,7 @@ pub(super) fn run(
     let postponed = replay.rows.iter().flat_map(Rows::iter).filter(|row| *row > span.last).count() as u64;
     let replayed =
         Replayed { postponed, refused, held_back, resumed, resumed_after: span.after, ..Replayed::default() };
+    let is_far = store.outbox.with_session(|pooled| Ok(pooled.session.round_trip))? >= FAR_ROUND_TRIP;
     let mut run = ReplayRun {
         replay,
         config,
@@ -99,6 +106,7 @@ pub(super) fn run(
         session,
         store,
         checkpoint,
+        window_rows: if is_far && !config.is_window_given { usize::MAX } else { config.window },
         seen_counts: counts,
         sent_when_seen: 0,
         fetched: 0,
@@ -246,14 +254,13 @@ impl ReplayRun<'_> {
     /// Sends these rows, window by window. Returns whether the replay should continue.
     fn page(&mut self, rows: &[i64]) -> Result<bool> {
         self.store.keep_lock(RENEWAL)?;
-        let Settings { window, window_bytes, .. } = *self.config;
         let rate = match self.replay.rate {
             Some(rate) if !self.replay.dry_run => rate,
             _ => f64::INFINITY,
         };
-        let window_rows = window.min((rate * BURST_SECONDS) as usize).max(1);
+        let window_rows = self.window_rows.min((rate * BURST_SECONDS) as usize).max(1);
         for rows in rows.chunks(window_rows) {
-            for rows in published::by_size(&mut self.store.outbox, rows, window_bytes)? {
+            for rows in published::by_size(&mut self.store.outbox, rows, self.config.window_bytes)? {
                 self.pause_until(self.next_window)?;
                 let began = Instant::now();
                 let sent_before = self.replayed.sent;

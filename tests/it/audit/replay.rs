@@ -8,7 +8,7 @@ use outboxd::replay::Replay;
 use serde_json::json;
 
 use super::shop::{AUDIT, REPLAY, Shop, missing, named, pipe};
-use crate::harness::{AmqpValue, ExchangeType, Message, unique};
+use crate::harness::{AmqpValue, Direction, ExchangeType, Message, unique};
 use crate::world::DEADLINE;
 
 /// Routes all events to a new fanout exchange. Returns the exchange, and another consumer's queue that is bound to it.
@@ -33,6 +33,24 @@ fn replay_limits_each_window_to_window_bytes() {
         true
     });
     assert_eq!((replayed.unwrap().is_complete(), sent), (true, vec![2, 3, 5]));
+}
+
+#[test]
+fn the_window_of_a_replay_grows_for_a_far_database_unless_it_is_set() {
+    let mut shop = Shop::with(1100);
+    let proxy = shop.world.proxy_database();
+    proxy.delay(Direction::ToClient, Duration::from_millis(10));
+    let checkpoints = |builder: outboxd::config::Builder| {
+        let mut sent = Vec::new();
+        let replayed = Replay::to(shop.world.queue()).run_with(&builder.build().unwrap(), |so_far| {
+            sent.push(so_far.sent);
+            true
+        });
+        assert!(replayed.unwrap().is_complete());
+        sent
+    };
+    assert_eq!(checkpoints(shop.world.builder()), [1000, 1100]);
+    assert_eq!(checkpoints(shop.world.builder().set("window", 256)), [256, 512, 768, 1000, 1100]);
 }
 
 #[test]
