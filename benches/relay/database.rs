@@ -56,7 +56,29 @@ pub fn measure(world: &World) -> Vec<Table> {
             floor::at_most("the write-ahead log", bytes, bytes_max);
         }
     }
-    vec![table]
+    vec![table, disk_space(world)]
+}
+
+fn disk_space(world: &World) -> Table {
+    let events = Events::new(100_000).keys("'order-' || n / 3");
+    let mut table = Table::new(
+        &format!(
+            "`pg_table_size` and `pg_indexes_size` for each of {} events with an ordering key.",
+            count(events.count)
+        ),
+        &["the event is", "in the table, bytes", "in the indexes, bytes"],
+    );
+    let mut measure = |state| {
+        let bytes = |size| number(world.number(&format!("{size}('event_outbox')")) / events.count as f64);
+        table.row(state, &["pg_table_size", "pg_indexes_size"].map(bytes));
+    };
+    world.fill(&events);
+    measure("waiting");
+    world.once(&[], events.count);
+    measure("published, before vacuum");
+    world.execute("vacuum full event_outbox");
+    measure("published, after `vacuum full`");
+    table
 }
 
 fn drain(world: &World, events: &Events, retention: &str) -> Cost {

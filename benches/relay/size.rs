@@ -1,4 +1,4 @@
-//! How large is the relay, how soon does it start, and how does its memory grow with the payload?
+//! How large is the relay, how soon does it start, and how does its memory grow with the payload and the headers?
 
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -15,7 +15,7 @@ const STARTS: usize = 11;
 const IDLE_AFTER: Duration = Duration::from_secs(3);
 
 pub fn measure(world: &World) -> Vec<Table> {
-    vec![at_rest(world), by_payload(world)]
+    vec![at_rest(world), by_payload(world), by_headers(world)]
 }
 
 fn at_rest(world: &World) -> Table {
@@ -70,6 +70,36 @@ fn by_payload(world: &World) -> Table {
             &count(bytes),
             &[count(events.count), number(rate), number(rate * bytes as f64 / 1e6), number(run.peak_rss_mib)],
         );
+    }
+    table
+}
+
+fn by_headers(world: &World) -> Table {
+    let mut table = Table::new(
+        "One drain for each kind of headers.",
+        &["headers", "events", "events/s", "the relay's CPU, ms an event", "peak RSS, MiB"],
+    );
+    for (name, events, headers) in [
+        (
+            "20 strings of 100 bytes",
+            20_000,
+            "(select jsonb_object_agg('h' || i, repeat('x', 100)) from generate_series(1, 20) as i)",
+        ),
+        (
+            "2,000 values in nested objects",
+            200,
+            "(select jsonb_build_object('items', jsonb_agg(jsonb_build_object('n', i))) \
+             from generate_series(1, 999) as i) || '{\"n\": 0}'",
+        ),
+        ("2,000 headers", 200, "(select jsonb_object_agg('h' || i, i) from generate_series(1, 2000) as i)"),
+    ] {
+        let events = Events::new(events).with("headers", headers);
+        world.fill(&events);
+        let run = world.once(&[], events.count);
+        let cpu_ms = run.cpu_seconds * 1000.0 / events.count as f64;
+        let figures = [events.rate(&run), cpu_ms, run.peak_rss_mib].map(number);
+        table.row(name, &[&[count(events.count)], &figures[..]].concat());
+        floor::at_most("peak RSS", run.peak_rss_mib, 128.0);
     }
     table
 }
