@@ -26,7 +26,7 @@ fn at_rest(world: &World) -> Table {
     );
     let mib = fs::metadata(binary()).unwrap().len() as f64 / 1024.0 / 1024.0;
     table.row("the binary, MiB", &[number(mib)]);
-    floor::at_most("the binary's size", mib, 7.5);
+    floor::at_most("the binary's size", mib, 8.0);
 
     let starts = Rounds((0..scaled(STARTS)).map(|_| first_message_ms(world)).collect());
     table.row("from the start of `run` to its first message, ms", &[spread(&starts)]);

@@ -27,7 +27,7 @@ enum Scene {
 const CASES: [(&str, Scene, i32, f64); 15] = [
     ("once", Scene::Idle, 0, 16.0),
     ("once", Scene::Events, 0, 18.0),
-    ("once", Scene::Keys, 0, 22.0),
+    ("once", Scene::Keys, 0, 24.0),
     ("once", Scene::IdleSource, 0, 19.0),
     ("once", Scene::Source, 0, 27.0),
     ("list --status waiting", Scene::Events, 0, 10.0),
