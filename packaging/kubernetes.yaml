@@ -27,6 +27,11 @@ data:
     interval = "1s"
     min_age = "0s"
     log_format = "json"
+  # If your servers' certificates come from a CA of your own, add it here. The URLs name it as /etc/outboxd/ca.pem.
+  #ca.pem: |
+  #  -----BEGIN CERTIFICATE-----
+  #  ...
+  #  -----END CERTIFICATE-----
 ---
 apiVersion: apps/v1
 kind: Deployment

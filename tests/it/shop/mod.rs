@@ -1,5 +1,5 @@
 //! The shop of the manual. `docs/deploy.md` sets it up, `docs/consumers.md` consumes its events, and `docs/incident.md`
-//! recovers its queue.
+//! leads it through incidents.
 //!
 //! A user must be able to set up the shop without another page, so some recipes stand on two pages. The tests of this
 //! file keep those copies equal.

@@ -1,4 +1,4 @@
-//! One test follows the shop's pages as they are printed, from empty servers through their incidents.
+//! These tests follow the shop's pages as they are printed, from empty servers through their incidents.
 
 mod machine;
 mod reader;
@@ -24,7 +24,7 @@ struct Shop {
 fn the_shop_handles_each_event_once_and_in_order_through_the_manuals_set_up_and_incidents() {
     let mut shop = Shop::set_up();
     let mut on_call = Reader::default();
-    on_call.follow(&mut shop.machine, between(INCIDENT, "Before you begin", "1. "));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "Before you begin", "A missing binding"));
 
     lose_the_only_queue(&mut shop, &mut on_call);
     rehearse_and_restore_too_early(&mut shop, &mut on_call);
@@ -33,21 +33,81 @@ fn the_shop_handles_each_event_once_and_in_order_through_the_manuals_set_up_and_
     send_published_events_again(&mut shop, &mut on_call);
 }
 
+#[test]
+fn the_runbooks_lead_through_a_missing_binding_a_full_queue_and_an_outage_of_the_broker() {
+    let mut shop = Shop::set_up();
+    let mut on_call = Reader::default();
+    on_call.follow(&mut shop.machine, between(INCIDENT, "Before you begin", "A missing binding"));
+
+    lose_the_binding(&mut shop, &mut on_call);
+    fill_the_queue(&mut shop, &mut on_call);
+    stop_the_broker(&mut shop, &mut on_call);
+}
+
+fn lose_the_binding(shop: &mut Shop, on_call: &mut Reader) {
+    shop.append("order.paid");
+    shop.assert_handled_once_and_in_order();
+    shop.machine.broker().unbind("billing", "orders", "order.#");
+    shop.append("order.shipped");
+    shop.append("order.delivered");
+    shop.let_the_failed_events_wait();
+
+    on_call.follow(&mut shop.machine, between(INCIDENT, "A missing binding", "A full queue"));
+    confirm_that_it_is_over(shop, on_call);
+}
+
+fn fill_the_queue(shop: &mut Shop, on_call: &mut Reader) {
+    // The queue can take the events that wait afterwards, so one retry is enough.
+    let limit = format!(r#"{{"max-length": {}}}"#, 2 * ORDERS);
+    shop.machine.rabbit.ctl(&["set_policy", "-p", "shop", "limit", "^billing$", &limit]);
+    shop.machine.stop("billing");
+    // A quorum queue may take some messages beyond its limit.
+    for round in 1.. {
+        shop.append(&format!("order.changed{round}"));
+        shop.wait_for_count("event_outbox where status = 'WAITING'", 0);
+        if Shop::count(&mut shop.database, "event_outbox where status = 'FAILED'") > 0 {
+            break;
+        }
+        assert!(round < 10, "the queue has no limit");
+    }
+    shop.let_ten_minutes_pass();
+
+    on_call.follow(&mut shop.machine, between(INCIDENT, "A full queue", "3. Retry the rejected"));
+    shop.wait_until_handled();
+    on_call.follow(&mut shop.machine, between(INCIDENT, "3. Retry the rejected", "An outage"));
+    confirm_that_it_is_over(shop, on_call);
+}
+
+fn stop_the_broker(shop: &mut Shop, on_call: &mut Reader) {
+    shop.machine.rabbit.stop();
+    shop.append("order.closed");
+    let (_, alerts) = on_call.run(&mut shop.machine, "outboxd alerts");
+    let words = Vec::from_iter(alerts.split_whitespace()).join(" ");
+    assert!(words.contains("Connection refused"), "{alerts}");
+
+    on_call.follow(&mut shop.machine, between(INCIDENT, "An outage", "A lost queue"));
+    confirm_that_it_is_over(shop, on_call);
+    assert!(shop.machine.ended("outboxd").is_empty(), "the relay must need no restart");
+}
+
+fn confirm_that_it_is_over(shop: &mut Shop, on_call: &mut Reader) {
+    on_call.follow(&mut shop.machine, between(INCIDENT, "Confirm that it is over", "Look at one order"));
+    shop.assert_handled_once_and_in_order();
+}
+
 fn lose_the_only_queue(shop: &mut Shop, on_call: &mut Reader) {
     shop.delete_queue_with("order.created");
     shop.append("order.paid");
     shop.append("order.shipped");
-    shop.wait_for_count("event_outbox where status = 'FAILED'", ORDERS);
-    // Ten minutes pass. Without the page's retry, the events would now wait for longer than this test.
-    shop.sql(
-        "update event_outbox set fail_count = 6, available_at = now() + '10 min' where status = 'FAILED'",
-    );
-    assert!(!shop.is_uptime_service_called());
+    shop.let_the_failed_events_wait();
 
-    on_call.follow(&mut shop.machine, between(INCIDENT, "1. ", "4. "));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "Look at one order", "Skip an event"));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "A lost queue", "3. Restore"));
     assert!(!shop.machine.runs_any_service(), "a relay could send a newer event before the replay");
-    on_call.follow(&mut shop.machine, between(INCIDENT, "4. ", "If a second queue"));
-    shop.assert_handled_once_and_in_order();
+    on_call.follow(&mut shop.machine, between(INCIDENT, "3. Restore", "5. Start"));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "Skip an event", "Rehearse"));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "5. Start", "Confirm"));
+    confirm_that_it_is_over(shop, on_call);
 }
 
 fn lose_the_queue_beside_a_second_one(shop: &mut Shop, on_call: &mut Reader) {
@@ -60,8 +120,8 @@ fn lose_the_queue_beside_a_second_one(shop: &mut Shop, on_call: &mut Reader) {
     let (_, status) = on_call.run(&mut shop.machine, "outboxd status");
     assert!(!status.contains("alert") && !status.contains("warning"), "{status}");
 
-    on_call.follow(&mut shop.machine, between(INCIDENT, "If a second queue", "Rehearse"));
-    on_call.follow(&mut shop.machine, between(INCIDENT, "3. ", "4. "));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "If a second queue", "If your events"));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "2. Stop", "3. Restore"));
     shop.append("order.closed");
     recover(shop, on_call);
 
@@ -77,11 +137,11 @@ fn rehearse_and_restore_too_early(shop: &mut Shop, on_call: &mut Reader) {
     shop.wait_until_published();
     on_call.follow(&mut shop.machine, after);
     shop.wait_for_count("event_outbox where status = 'FAILED'", 1);
-    on_call.follow(&mut shop.machine, between(INCIDENT, "4. ", "5. "));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "3. Restore", "4. Replay"));
     on_call.run(&mut shop.machine, "outboxd retry --status failed");
     shop.wait_until_published();
 
-    on_call.follow(&mut shop.machine, between(INCIDENT, "3. ", "4. "));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "2. Stop", "3. Restore"));
     on_call.follow(&mut shop.machine, between(INCIDENT, "If the queue has already", "If every queue"));
     recover(shop, on_call);
 }
@@ -89,11 +149,9 @@ fn rehearse_and_restore_too_early(shop: &mut Shop, on_call: &mut Reader) {
 /// Follows the steps from the queue's restoration to the end, in an incident whose counts differ from the page's.
 fn recover(shop: &mut Shop, on_call: &mut Reader) {
     on_call.ignores_output = true;
-    on_call.follow(&mut shop.machine, between(INCIDENT, "4. ", "If an event must not be sent"));
-    on_call.follow(&mut shop.machine, between(INCIDENT, "6. ", "8. "));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "3. Restore", "Confirm"));
     on_call.ignores_output = false;
-    on_call.follow(&mut shop.machine, between(INCIDENT, "8. ", "If a second queue"));
-    shop.assert_handled_once_and_in_order();
+    confirm_that_it_is_over(shop, on_call);
 }
 
 fn let_the_consumer_fail(shop: &mut Shop, on_call: &mut Reader) {
@@ -200,6 +258,28 @@ impl Shop {
         self.wait_for_count("event_outbox where status not in ('PUBLISHED', 'SKIPPED')", 0);
     }
 
+    fn wait_until_handled(&mut self) {
+        let unhandled =
+            "event_outbox where status = 'PUBLISHED' and event_id not in (select event_id from event_inbox)";
+        self.wait_for_count(unhandled, 0);
+    }
+
+    /// Waits until an event of each order has reached no queue, and lets it fail for ten minutes.
+    fn let_the_failed_events_wait(&mut self) {
+        self.wait_for_count("event_outbox where status = 'FAILED'", ORDERS);
+        self.sql("update event_outbox set fail_count = 6 where status = 'FAILED'");
+        self.let_ten_minutes_pass();
+    }
+
+    /// Makes the failed events late. Without the page's retry, they would now wait for longer than the test.
+    fn let_ten_minutes_pass(&mut self) {
+        self.sql(
+            "update event_outbox set created_at = created_at - interval '10 min', available_at = now() + '10 min'
+            where status = 'FAILED'",
+        );
+        assert!(!self.is_uptime_service_called());
+    }
+
     /// Holds the consumer up, publishes an event of this type for each order, and deletes the queue with them in it.
     fn delete_queue_with(&mut self, event_type: &str) {
         let mut session = self.machine.superuser();
@@ -222,9 +302,7 @@ impl Shop {
 
     fn assert_handled_once_and_in_order(&mut self) {
         self.wait_until_published();
-        let unhandled =
-            "event_outbox where status = 'PUBLISHED' and event_id not in (select event_id from event_inbox)";
-        self.wait_for_count(unhandled, 0);
+        self.wait_until_handled();
 
         let mut types_by_order = |query: &str| {
             let rows = self.database.query(query, &[]).unwrap();

@@ -83,6 +83,11 @@ impl Reader {
             ["rabbitmqctl", ref arguments @ ..] => {
                 machine.rabbit.ctl(&Vec::from_iter(arguments.iter().map(|word| word.trim_matches('\''))));
             }
+            ["systemctl", "start", "rabbitmq-server"] => machine.rabbit.restart(),
+            ["systemctl", "restart", unit] => {
+                machine.stop(unit);
+                machine.start(unit);
+            }
             ["systemctl", "start", ref units @ ..] | ["systemctl", "enable", "--now", ref units @ ..] => {
                 units.iter().for_each(|unit| machine.start(unit));
             }
