@@ -16,6 +16,7 @@ mod first_stage;
 mod harness;
 mod recipes;
 mod rust;
+mod rust_page;
 mod stacks;
 mod whole_consumer;
 #[path = "../it/world.rs"]

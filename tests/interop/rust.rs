@@ -1,16 +1,16 @@
-//! The Rust blocks of `docs/rust.md` make one program, which builds without warnings and publishes its events. Only the
-//! port of the metrics is replaced, because it may be in use. The program's pool must verify a server that has TLS.
+//! The program of `docs/rust.md`, with all its additions, builds without warnings and publishes its events. Its pool must
+//! verify a server that has TLS.
 
 use std::fs;
 use std::path::Path;
 
 use tempfile::TempDir;
 
-use crate::harness::{Certificates, Database, Identity, Postgres, PostgresOptions, Proc, Servers, manual};
+use crate::harness::{Certificates, Database, Identity, Postgres, PostgresOptions, Proc, Servers};
+use crate::rust_page::{self, PAGE};
 use crate::world::{DEADLINE, World, servers_env};
 use crate::{cargo, own_vhost};
 
-const PAGE: &str = include_str!("../../docs/rust.md");
 const QUEUE: &str = "billing";
 
 /// Builds the program as a new user would, with each `cargo update` of the page and without our lock file.
@@ -29,14 +29,14 @@ fn build_application() -> TempDir {
         warnings = 'deny'",
         env!("CARGO_MANIFEST_DIR")
     );
-    let source = manual::blocks(PAGE, "rust").concat();
+    let source = rust_page::program(&["Add a pool", "Add routes", "Add metrics", "Add a test"]);
     let updates = PAGE.split('`').filter(|code| code.starts_with("cargo update"));
 
     let application = TempDir::new().unwrap();
     let folder = application.path();
     fs::create_dir(folder.join("src")).unwrap();
     fs::write(folder.join("Cargo.toml"), manifest).unwrap();
-    fs::write(folder.join("src/main.rs"), source.replace(":9790", ":0")).unwrap();
+    fs::write(folder.join("src/main.rs"), source).unwrap();
     for update in updates {
         cargo::run(folder, &Vec::from_iter(update.split_whitespace().skip(1)), &[]);
     }
@@ -68,7 +68,7 @@ fn start_service(environment: &[(&str, &str)]) -> Proc {
 fn assert_pays(database: Database, orders: &[i32], run: impl FnOnce(&World)) {
     let mut world = World::on(database, &own_vhost().0);
     world.sql("create table orders as select generate_series(1, 7) as id, 'new' as status");
-    world.broker.declare_queue(QUEUE, &[]);
+    rust_page::declare_billing(&world.broker);
     run(&world);
 
     let paid = world.client.query("select id from orders where status = 'paid' order by id", &[]).unwrap();

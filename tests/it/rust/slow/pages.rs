@@ -1,12 +1,16 @@
 //! The Rust of the README, of `docs/rust.md` and of the rustdoc's first page does its job as it is printed. Only
 //! fixed addresses are replaced.
 
+#[path = "../../../interop/rust_page.rs"]
+mod rust_page;
+
 use std::path::{Path, PathBuf};
 
 use crate::harness::{Message, Output, Proc, manual};
 use crate::released::releases;
 use crate::rust::compile::compile;
-use crate::world::{DEADLINE, World, init, servers_env};
+use crate::world::{DEADLINE, World, init, run_in_shell, servers_env};
+use rust_page::PAGE;
 
 /// Compiles a first program, with its two URLs taken from the environment.
 fn first_program(name: &str, source: &str) -> PathBuf {
@@ -24,6 +28,7 @@ fn assert_publishes(program: &Path, queue: &str) -> World {
     init(&world.database.url);
     world.sql("create table orders (id integer, status text)");
     world.broker.declare_queue(queue, &[]);
+    rust_page::declare_billing(&world.broker);
     let output = Proc::run(program, &[], &world.env(), DEADLINE);
     assert_eq!(output.code, Some(0), "{output:?}");
     let messages = world.broker.drain_ready(queue);
@@ -54,32 +59,26 @@ fn the_first_program_of_the_rustdoc_publishes_its_event() {
     assert_publishes(&first_program("rustdoc", manual::blocks(&page, "no_run")[0]), "billing");
 }
 
-/// The page's pool is not among our dependencies, so this test replaces it and `main`. `make interop` runs both blocks.
 #[test]
-fn the_service_of_the_manual_and_its_test_publish_their_events() {
-    let replacement = r#"
-        struct Pool(Settings);
+fn the_whole_program_of_the_manual_prints_its_message_after_the_manuals_commands_even_if_they_ran_before() {
+    let world = releases::world();
+    for _ in 0..2 {
+        let commands = manual::block(manual::section(PAGE, "Run it"), "sh");
+        let output = run_in_shell(&format!("set -e\n{commands}"), &world.env());
+        assert_eq!(output.code, Some(0), "{output:?}");
+    }
+    let output = Proc::run(compile("manual", &rust_page::program(&[]), &[]), &[], &world.env(), DEADLINE);
+    assert_eq!(output.code, Some(0), "{output:?}");
 
-        impl Pool {
-            fn get(&self) -> Result<Client> {
-                Ok(self.0.connect()?)
-            }
-        }
+    let transcript = manual::block(manual::section(PAGE, "Run it"), "console");
+    let (fetch, message) = transcript.rsplit_once("$ ").unwrap().1.split_once('\n').unwrap();
+    assert_eq!(run_in_shell(fetch, &world.env()).stdout.trim(), message.trim());
+}
 
-        fn pool() -> Result<Pool> {
-            Ok(Pool(settings()?))
-        }
-
-        fn main() -> Result<()> {
-            let (relay, mut client) = (start()?, pool()?.get()?);
-            thread::scope(|scope| scope.spawn(|| pay(&mut client, &relay, 7)).join().unwrap())?;
-            Ok(relay.flush(Duration::MAX)?)
-        }
-    "#;
-    let printed = manual::blocks(include_str!("../../../../docs/rust.md"), "rust").into_iter();
-    let kept = printed.filter(|block| !block.contains("fn pool(") && !block.contains("fn main("));
-    let source: String = kept.chain([replacement]).collect();
-    let source = source.replace(":9790", ":0");
-    assert_publishes(&compile("manual", &source, &[]), "billing");
+/// The page's pool is not among our dependencies, so only `make interop` adds it.
+#[test]
+fn the_program_of_the_manual_and_its_test_publish_their_events_with_routes_and_metrics() {
+    let source = rust_page::program(&["Add routes", "Add metrics", "Add a test"]);
+    assert_publishes(&compile("manual-routes", &source, &[]), "billing");
     assert_publishes(&compile("manual-test", &source, &["--test"]), "billing");
 }
