@@ -252,7 +252,7 @@ mod slow {
             drop(portal);
             transaction.commit().unwrap();
             assert_eq!(world.count("WAITING"), 1000);
-            let expected = Vec::from_iter((1..=1000).map(|id| format!(r#"{{"id": {id}}}"#)));
+            let expected = Vec::from_iter((1..=1000).map(|id| format!(r#"{{"order": {id}}}"#)));
             assert_eq!(texts(world, "select payload from event_outbox order by id"), expected);
         });
     }

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::{CONSUMERS, DEPLOY, INCIDENT};
 use crate::alerts::recipe::{job_of, system_log, uptime_service};
 use crate::harness::manual;
+use crate::world::DEADLINE;
 use machine::Machine;
 use reader::{Reader, between};
 
@@ -42,6 +43,7 @@ fn the_runbooks_lead_through_a_missing_binding_a_full_queue_and_an_outage_of_the
     lose_the_binding(&mut shop, &mut on_call);
     fill_the_queue(&mut shop, &mut on_call);
     stop_the_broker(&mut shop, &mut on_call);
+    send_a_message_by_hand(&mut shop);
 }
 
 fn lose_the_binding(shop: &mut Shop, on_call: &mut Reader) {
@@ -176,6 +178,20 @@ fn let_the_consumer_fail(shop: &mut Shop, on_call: &mut Reader) {
     let give_up = manual::blocks_under(CONSUMERS, "If a message always fails")[0];
     shop.sql(&give_up.replace("01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W", &id));
     shop.assert_handled_once_and_in_order();
+}
+
+/// Sends a message without an id, as somebody may do from RabbitMQ's management page.
+fn send_a_message_by_hand(shop: &mut Shop) {
+    let publish = "import os, pika; \
+        channel = pika.BlockingConnection(pika.URLParameters(os.environ['URL'])).channel(); \
+        channel.confirm_delivery(); channel.basic_publish('orders', 'order.test', 'hello')";
+    let line = format!("SSL_CERT_FILE=/etc/ssl/ca.pem URL=amqps://admin:secret@mq/shop /usr/bin/python3 -c \"{publish}\"");
+    let output = shop.machine.run(&shop.machine.localised(&line));
+    assert_eq!(output.code, Some(0), "{output:?}");
+
+    shop.append("order.rated");
+    shop.assert_handled_once_and_in_order();
+    assert_eq!(shop.machine.broker().drain("billing.dead", 1, DEADLINE)[0].text(), "hello");
 }
 
 /// Tries the two ways that the page offers if the order does not matter. The inbox drops what they send.
