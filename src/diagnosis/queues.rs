@@ -98,8 +98,11 @@ fn backlog(queue: &str, counts: QueueCounts, settings: &Settings) -> Option<Find
     if counts.ready <= max || settings.ignores_alert(QUEUE_LENGTH) {
         return None;
     }
-    let remedy =
-        Remedy::step("restart its consumers if they hang, or add more if they are too slow; see:", list);
+    let remedy = Remedy::step(
+        "restart its consumers if they hang; if they are too slow, add more, or spread the events over more \
+         queues if this one has x-single-active-consumer (docs/scaling.md); see:",
+        list,
+    );
     Some(Finding::warning(QUEUE_LENGTH, format!("{text}, and alert_queue_max is {max}"), remedy))
 }
 
