@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use crate::harness::{AmqpValue, Broker, ExchangeType, Rabbit, RabbitOptions, manual, wait_until};
+use crate::harness::{AmqpValue, Broker, Proc, Rabbit, RabbitOptions, manual, wait_until};
 use crate::world::{DEADLINE, World};
 
 const PAGE: &str = include_str!("../../../../../docs/scaling.md");
 
-/// Returns a broker with the recipe's exchange, and a world with its route.
+const QUEUES: [&str; 3] = ["billing.1", "billing.2", "billing.3"];
+
+/// Returns a broker on which the shop's script has run with the recipe's lines, and a world with the recipe's route.
 fn with_exchange() -> (Rabbit, World) {
     let rabbit = Rabbit::start(&RabbitOptions { plugins: true, ..RabbitOptions::default() });
     rabbit.eval(
@@ -16,7 +18,11 @@ fn with_exchange() -> (Rabbit, World) {
         {ok, _, _} = rabbit_plugins:ensure(File)."#,
     );
     let world = World::with_broker(&rabbit.url());
-    world.broker.declare_exchange("orders", ExchangeType::Custom("x-consistent-hash".into()));
+    let script = manual::block(include_str!("../../../../../docs/deploy.md"), "python");
+    let (start, _) = script.split_once(r#"channel.queue_declare("billing","#).unwrap();
+    let script = format!("{start}{}", manual::block(PAGE, "python"));
+    let output = Proc::run("/usr/bin/python3", &["-c", &script], &world.env(), DEADLINE);
+    assert_eq!(output.code, Some(0), "{output:?}");
     world.configure(manual::block(PAGE, "toml"));
     (rabbit, world)
 }
@@ -24,11 +30,8 @@ fn with_exchange() -> (Rabbit, World) {
 #[test]
 fn a_consistent_hash_exchange_keeps_each_key_in_one_queue_and_in_order() {
     let (_rabbit, mut world) = with_exchange();
-    let queues = ["a", "b", "c"];
-    for queue in queues {
-        world.broker.declare_queue(queue, &[("x-single-active-consumer", AmqpValue::Boolean(true))]);
-        world.broker.bind(queue, "orders", "1");
-    }
+    world.broker.declare_queue("shipping", &[]);
+    world.broker.bind("shipping", "orders", "order.3");
     let append = "select outbox_append('order.' || n % 7, n::text, 'key-' || n % 50) from generate_series(0, 499) as n";
     world.sql(append);
 
@@ -37,7 +40,7 @@ fn a_consistent_hash_exchange_keeps_each_key_in_one_queue_and_in_order() {
     world.wait_for_published(500);
 
     let mut arrived = HashMap::<_, Vec<u32>>::new();
-    for queue in queues {
+    for queue in QUEUES {
         let messages = world.broker.drain_ready(queue);
         assert!(!messages.is_empty(), "queue {queue} got no key");
         for number in messages.iter().map(|it| it.text().parse::<u32>().unwrap()) {
@@ -45,6 +48,7 @@ fn a_consistent_hash_exchange_keeps_each_key_in_one_queue_and_in_order() {
         }
     }
     assert_eq!(arrived.len(), 50);
+    assert_eq!(world.broker.queue_len("shipping"), 71, "a queue that is bound by type must keep its events");
     for ((_, key), numbers) in arrived {
         assert_eq!(numbers, Vec::from_iter((key..500).step_by(50)));
     }
@@ -53,6 +57,7 @@ fn a_consistent_hash_exchange_keeps_each_key_in_one_queue_and_in_order() {
 #[test]
 fn a_consistent_hash_exchange_loses_nothing_to_missing_queues_a_full_queue_or_a_restart() {
     let (mut rabbit, mut world) = with_exchange();
+    QUEUES.iter().for_each(|queue| world.broker.delete_queue(queue));
     world.sql(
         "select outbox_append('order.paid', n::text, 'key-' || n % 50) from generate_series(1, 200) as n",
     );
@@ -68,7 +73,7 @@ fn a_consistent_hash_exchange_loses_nothing_to_missing_queues_a_full_queue_or_a_
             queue,
             &[("x-queue-type", text("quorum")), ("x-overflow", text("reject-publish")), limit],
         );
-        world.broker.bind(queue, "orders", "1");
+        world.broker.bind(queue, "billing", "1");
     }
     relay.wait_for_line("nack", DEADLINE);
     rabbit.restart();
