@@ -2,7 +2,7 @@
 //! framework, and delivers it again after a crash. An exception in the handler must not lose the event either.
 //! The consumers beside this file read the queue that their recipe names. Each handler prints its process id and what it
 //! got, sleeps for `WORK_SECONDS`, and then raises an exception if `WORK_FAILS` is `true`. Celery's task
-//! calls `retry` if `WORK_RETRIES` is `true`.
+//! calls `retry` if `WORK_RETRIES` is `true`, and has a time limit if `WORK_TIMES_OUT` is.
 //!
 //! The module `stacks` runs the recipes of `docs/stacks.md`, and `first_stage` runs that of `docs/first-stage.md`.
 //! The module `rust` runs the program of `docs/rust.md`, and `whole_consumer` runs that of `docs/consumers.md`.
@@ -42,6 +42,7 @@ enum Work {
     Fails,
     Retries,
     LastsUntilKilled,
+    TimesOut,
 }
 
 fn payload() -> Value {
@@ -102,9 +103,10 @@ impl Recipe {
     fn start_consumer(&self, program: &str, work: Work) -> Proc {
         let environment = [
             ("AMQP_URL", &*self.world.amqp_url),
-            ("WORK_SECONDS", if work == Work::LastsUntilKilled { "3600" } else { "0" }),
+            ("WORK_SECONDS", if matches!(work, Work::LastsUntilKilled | Work::TimesOut) { "3600" } else { "0" }),
             ("WORK_FAILS", &(work == Work::Fails).to_string()),
             ("WORK_RETRIES", &(work == Work::Retries).to_string()),
+            ("WORK_TIMES_OUT", &(work == Work::TimesOut).to_string()),
             ("NODE_PATH", "target/interop/node_modules"),
             ("PYTHONDONTWRITEBYTECODE", "1"),
         ];
@@ -232,6 +234,14 @@ fn celery_gets_the_event_again_when_only_the_tasks_process_is_killed() {
 #[test]
 fn celery_dead_letters_the_event_after_an_exception() {
     dead_letters_after_an_exception("Celery", PYTHON, 1);
+}
+
+#[test]
+fn celery_dead_letters_the_event_at_a_hard_time_limit() {
+    let mut recipe = Recipe::publish("Celery");
+    let (worker, _) = recipe.consume(PYTHON, Work::TimesOut);
+    recipe.assert_event_in("celery.dead", 1);
+    assert_eq!(worker.output().0.matches(HANDLER_GOT).count(), 1, "{worker}");
 }
 
 /// Without `confirm_publish`, Celery does not notice that the queue has rejected the retry, and acknowledges the event.
