@@ -183,7 +183,7 @@ impl Tick {
 /// twice a minute, on one more database session, and the others before they return.
 ///
 /// If every exchange of the routes is missing, a new `spawn` or `run` holds their events back, while repeated calls of
-/// `drain` or `tick` make them DEAD. `docs/monitoring.md` has the conditions.
+/// `drain` or `tick` make them DEAD. The man page outboxd-run(1) has the conditions.
 ///
 /// `tick` does not return the error of a [source](crate::config::Source), such as a missing privilege. Its host learns
 /// of that error from the log, [`Monitor::readiness`](crate::Monitor::readiness) or [`Happening::Findings`].

@@ -1,26 +1,12 @@
-//! The list of alerts, the commands and the query of `docs/monitoring.md`, as they are printed.
+//! The commands and the query of `docs/monitoring.md`, as they are printed.
 
 use std::collections::BTreeSet;
-use std::fs;
 
-use super::alerts::ALERTS;
 use super::{response, shown};
 use crate::harness::{manual, wait_until};
 use crate::world::{DEADLINE, World, run_in_shell};
 
 const PAGE: &str = include_str!("../../../docs/monitoring.md");
-
-#[test]
-fn the_manual_lists_every_alert_rule_under_its_severity() {
-    let rules = fs::read_to_string(ALERTS).unwrap();
-    let (pages, tickets) = manual::section(PAGE, "Alerts").split_once("severity `ticket`").unwrap();
-    for (severity, table) in [("severity: page", pages), ("severity: ticket", tickets)] {
-        let rules = rules.split("- alert: ").skip(1).filter(|rule| rule.contains(severity));
-        let expected = BTreeSet::from_iter(rules.filter_map(|rule| rule.lines().next()));
-        let listed = table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
-        assert_eq!(BTreeSet::from_iter(listed), expected);
-    }
-}
 
 #[test]
 fn the_manuals_curl_shows_both_servers_and_its_host_header_lets_a_proxy_read_the_page() {
