@@ -103,7 +103,10 @@ impl Recipe {
     fn start_consumer(&self, program: &str, work: Work) -> Proc {
         let environment = [
             ("AMQP_URL", &*self.world.amqp_url),
-            ("WORK_SECONDS", if matches!(work, Work::LastsUntilKilled | Work::TimesOut) { "3600" } else { "0" }),
+            (
+                "WORK_SECONDS",
+                if matches!(work, Work::LastsUntilKilled | Work::TimesOut) { "3600" } else { "0" },
+            ),
             ("WORK_FAILS", &(work == Work::Fails).to_string()),
             ("WORK_RETRIES", &(work == Work::Retries).to_string()),
             ("WORK_TIMES_OUT", &(work == Work::TimesOut).to_string()),

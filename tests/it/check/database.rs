@@ -25,8 +25,14 @@ fn a_time_zone_is_refused_if_it_is_an_offset_whose_sign_the_server_would_reverse
         let output = world.outboxd(&["status", &format!("--time-zone={zone}")]);
         assert!(output.code == Some(78) && output.stderr.contains("name the zone"), "{zone}: {output:?}");
     }
-    for (zone, offset) in [("UTC+0", "+00:00"), ("Etc/GMT+5", "-05:00"), ("<-03>+03", "-03:00"), ("EST5", "-05:00")] {
-        Told::of(&world, &["--time-zone", zone]).ends(0).is("time_zone", "ok", &[&format!("now UTC{offset}")]);
+    for (zone, offset) in
+        [("UTC+0", "+00:00"), ("Etc/GMT+5", "-05:00"), ("<-03>+03", "-03:00"), ("EST5", "-05:00")]
+    {
+        Told::of(&world, &["--time-zone", zone]).ends(0).is(
+            "time_zone",
+            "ok",
+            &[&format!("now UTC{offset}")],
+        );
     }
 }
 

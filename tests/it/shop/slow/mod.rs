@@ -185,7 +185,9 @@ fn send_a_message_by_hand(shop: &mut Shop) {
     let publish = "import os, pika; \
         channel = pika.BlockingConnection(pika.URLParameters(os.environ['URL'])).channel(); \
         channel.confirm_delivery(); channel.basic_publish('orders', 'order.test', 'hello')";
-    let line = format!("SSL_CERT_FILE=/etc/ssl/ca.pem URL=amqps://admin:secret@mq/shop /usr/bin/python3 -c \"{publish}\"");
+    let line = format!(
+        "SSL_CERT_FILE=/etc/ssl/ca.pem URL=amqps://admin:secret@mq/shop /usr/bin/python3 -c \"{publish}\""
+    );
     let output = shop.machine.run(&shop.machine.localised(&line));
     assert_eq!(output.code, Some(0), "{output:?}");
 
