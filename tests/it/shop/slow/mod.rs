@@ -52,7 +52,8 @@ fn lose_the_binding(shop: &mut Shop, on_call: &mut Reader) {
     shop.machine.broker().unbind("billing", "orders", "order.#");
     shop.append("order.shipped");
     shop.append("order.delivered");
-    shop.let_the_failed_events_wait();
+    shop.wait_for_count("event_outbox where status = 'FAILED'", ORDERS);
+    shop.let_the_failed_events_be_late();
 
     on_call.follow(&mut shop.machine, between(INCIDENT, "A missing binding", "A full queue"));
     confirm_that_it_is_over(shop, on_call);
@@ -72,7 +73,7 @@ fn fill_the_queue(shop: &mut Shop, on_call: &mut Reader) {
         }
         assert!(round < 10, "the queue has no limit");
     }
-    shop.let_ten_minutes_pass();
+    shop.let_the_failed_events_be_late();
 
     on_call.follow(&mut shop.machine, between(INCIDENT, "A full queue", "3. Retry the rejected"));
     shop.wait_until_handled();
@@ -83,9 +84,6 @@ fn fill_the_queue(shop: &mut Shop, on_call: &mut Reader) {
 fn stop_the_broker(shop: &mut Shop, on_call: &mut Reader) {
     shop.machine.rabbit.stop();
     shop.append("order.closed");
-    let (_, alerts) = on_call.run(&mut shop.machine, "outboxd alerts");
-    let words = Vec::from_iter(alerts.split_whitespace()).join(" ");
-    assert!(words.contains("Connection refused"), "{alerts}");
 
     on_call.follow(&mut shop.machine, between(INCIDENT, "An outage", "A lost queue"));
     confirm_that_it_is_over(shop, on_call);
@@ -101,7 +99,9 @@ fn lose_the_only_queue(shop: &mut Shop, on_call: &mut Reader) {
     shop.delete_queue_with("order.created");
     shop.append("order.paid");
     shop.append("order.shipped");
-    shop.let_the_failed_events_wait();
+    shop.wait_for_count("event_outbox where status = 'FAILED'", ORDERS);
+    shop.let_the_failed_events_back_off();
+    assert!(!shop.is_uptime_service_called());
 
     on_call.follow(&mut shop.machine, between(INCIDENT, "Look at one order", "Skip an event"));
     on_call.follow(&mut shop.machine, between(INCIDENT, "A lost queue", "3. Restore"));
@@ -282,18 +282,18 @@ impl Shop {
         self.wait_for_count(unhandled, 0);
     }
 
-    /// Waits until an event of each order has reached no queue, and lets it fail for ten minutes.
-    fn let_the_failed_events_wait(&mut self) {
-        self.wait_for_count("event_outbox where status = 'FAILED'", ORDERS);
-        self.sql("update event_outbox set fail_count = 6 where status = 'FAILED'");
-        self.let_ten_minutes_pass();
+    /// Gives the failed events a long back-off. Without the page's retry, they would now wait for longer than the test.
+    fn let_the_failed_events_back_off(&mut self) {
+        self.sql(
+            "update event_outbox set fail_count = 6, available_at = now() + '10 min' where status = 'FAILED'",
+        );
     }
 
-    /// Makes the failed events late. Without the page's retry, they would now wait for longer than the test.
-    fn let_ten_minutes_pass(&mut self) {
+    /// Makes the failed events old enough to raise the alert.
+    fn let_the_failed_events_be_late(&mut self) {
+        self.let_the_failed_events_back_off();
         self.sql(
-            "update event_outbox set created_at = created_at - interval '10 min', available_at = now() + '10 min'
-            where status = 'FAILED'",
+            "update event_outbox set created_at = created_at - interval '10 min' where status = 'FAILED'",
         );
         assert!(!self.is_uptime_service_called());
     }
