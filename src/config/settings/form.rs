@@ -126,7 +126,7 @@ pub(crate) const TABLE: Form<TableName> = Form::new(
 
 pub(crate) const TIME_ZONE: Form<Option<String>> =
     Form::new("ZONE", "none, or a time zone as PostgreSQL names it, such as Asia/Tokyo", |text, _| {
-        or_none(text, |text| parse_bare(text, time_zone).and_then(without_posix_offset))
+        or_none(text, |text| parse_bare(text, time_zone))
     });
 
 pub(crate) const RETENTION: Form<Option<Duration>> =
@@ -370,18 +370,6 @@ fn file_path(text: &str) -> Option<PathBuf> {
 fn time_zone(text: &str) -> Option<String> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/_+-:,.<>".contains(&byte);
     ((1..=ZONE_MAX).contains(&text.len()) && text.bytes().all(plain)).then(|| text.into())
-}
-
-/// Rejects an offset such as `-05:00` or `UTC-5`. PostgreSQL reads its sign as POSIX does, which is the opposite of
-/// what people mean, so every time without a zone would be hours off.
-fn without_posix_offset(zone: String) -> Parsed<String> {
-    let upper = zone.to_ascii_uppercase();
-    let offset = upper.trim_start_matches("UTC").trim_start_matches("GMT");
-    if offset.starts_with(['+', '-']) && offset.contains(|digit| matches!(digit, '1'..='9')) {
-        let why = "is an offset, whose sign PostgreSQL would reverse; name the zone, such as America/Bogota";
-        return Err(Some(why.into()));
-    }
-    Ok(zone)
 }
 
 /// Parses a routing key template. A template whose fixed text is already too long is rejected, because it would make

@@ -16,24 +16,8 @@ fn check_reports_an_unknown_time_zone_as_a_separate_error() {
     told.is("plan", "ok", &[]).is("table", "ok", &[]);
     let told = Told::of(&world, &["--time-zone", "Asia/Tokyo"]);
     told.ends(0).is("time_zone", "ok", &["Asia/Tokyo", "UTC+09:00"]);
-}
-
-#[test]
-fn a_time_zone_is_refused_if_it_is_an_offset_whose_sign_the_server_would_reverse() {
-    let world = World::new();
-    for zone in ["UTC+9", "utc-5", "GMT-3", "-05:00", "+9"] {
-        let output = world.outboxd(&["status", &format!("--time-zone={zone}")]);
-        assert!(output.code == Some(78) && output.stderr.contains("name the zone"), "{zone}: {output:?}");
-    }
-    for (zone, offset) in
-        [("UTC+0", "+00:00"), ("Etc/GMT+5", "-05:00"), ("<-03>+03", "-03:00"), ("EST5", "-05:00")]
-    {
-        Told::of(&world, &["--time-zone", zone]).ends(0).is(
-            "time_zone",
-            "ok",
-            &[&format!("now UTC{offset}")],
-        );
-    }
+    // In POSIX notation, which the server follows, `UTC+9` is west of Greenwich.
+    Told::of(&world, &["--time-zone", "UTC+9"]).is("time_zone", "ok", &["now UTC-09:00"]);
 }
 
 #[test]
