@@ -158,7 +158,8 @@ impl Replay {
     /// from the checkpoint, so at most one window arrives twice. If the interrupted run began over a day ago, the queue
     /// must be empty again, or [`allow_nonempty`](Self::allow_nonempty) be set.
     ///
-    /// If `window` is not set and the database is 10 ms away or more, a window holds up to 1,000 events.
+    /// A window holds up to 1,000 events if `window` is not set, the queue has no consumer, and the database takes
+    /// 10 ms or more to answer.
     ///
     /// # Errors
     /// Fails if a server cannot be reached or denies access, if the queue does not exist, if its name or the rate is

@@ -42,7 +42,7 @@ const STREAM_LAG: Duration = Duration::from_secs(7);
 const BURST_SECONDS: f64 = 0.1;
 
 /// Each window costs about ten round trips to the database. From this round trip on, those take longer than the
-/// sending, so a window holds a whole page of the search, unless the user has set `window`.
+/// sending, so a window may hold a whole page of the search.
 const FAR_ROUND_TRIP: Duration = Duration::from_millis(10);
 
 const NEEDS_WRITE_PERMISSION: &str = "the broker's user needs the write permission on amq.default";
@@ -54,8 +54,7 @@ struct ReplayRun<'a> {
     session: Session,
     store: CheckpointStore,
     checkpoint: Checkpoint,
-    /// The number of events after which the checkpoint is saved, at the latest.
-    window_rows: usize,
+    is_database_far: bool,
     /// The queue's numbers of ready messages and of consumers when they were last read.
     seen_counts: Option<QueueCounts>,
     /// The number of events that had been sent when `seen_counts` was read.
@@ -98,7 +97,7 @@ pub(super) fn run(
     let postponed = replay.rows.iter().flat_map(Rows::iter).filter(|row| *row > span.last).count() as u64;
     let replayed =
         Replayed { postponed, refused, held_back, resumed, resumed_after: span.after, ..Replayed::default() };
-    let is_far = store.outbox.with_session(|pooled| Ok(pooled.session.round_trip))? >= FAR_ROUND_TRIP;
+    let is_database_far = store.round_trip()? >= FAR_ROUND_TRIP;
     let mut run = ReplayRun {
         replay,
         config,
@@ -106,7 +105,7 @@ pub(super) fn run(
         session,
         store,
         checkpoint,
-        window_rows: if is_far && !config.is_window_given { usize::MAX } else { config.window },
+        is_database_far,
         seen_counts: counts,
         sent_when_seen: 0,
         fetched: 0,
@@ -258,7 +257,7 @@ impl ReplayRun<'_> {
             Some(rate) if !self.replay.dry_run => rate,
             _ => f64::INFINITY,
         };
-        let window_rows = self.window_rows.min((rate * BURST_SECONDS) as usize).max(1);
+        let window_rows = self.window_rows().min((rate * BURST_SECONDS) as usize).max(1);
         for rows in rows.chunks(window_rows) {
             for rows in published::by_size(&mut self.store.outbox, rows, self.config.window_bytes)? {
                 self.pause_until(self.next_window)?;
@@ -273,6 +272,14 @@ impl ReplayRun<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Returns the number of events after which the checkpoint is saved, at the latest. A window stays small while the
+    /// queue has a consumer, because a larger burst could overflow a short queue with which that consumer keeps up.
+    fn window_rows(&self) -> usize {
+        let has_no_consumer = self.seen_counts.is_some_and(|counts| counts.consumers == 0);
+        let may_grow = self.is_database_far && has_no_consumer && !self.config.is_window_given;
+        if may_grow { usize::MAX } else { self.config.window }
     }
 
     fn window(&mut self, rows: &[i64]) -> Result<()> {
