@@ -22,11 +22,15 @@ class Request(celery.worker.request.Request):
         return super().on_failure(failure, *args, **kwargs)
 
 
-app.Task.Request = Request
+celery.Task.Request = Request
 app.conf.task_time_limit = 1 if os.environ["WORK_TIMES_OUT"] == "true" else None
 
 
-@app.task(name="order.paid")
+class Base(celery.Task):
+    """Many applications give their tasks a base class, which the recipe must reach too."""
+
+
+@app.task(name="order.paid", base=Base)
 def send_invoice(order):
     invoices.send(order)
     if os.environ["WORK_RETRIES"] == "true":
