@@ -82,7 +82,7 @@ chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=ki
 
 # docs/reference.md names these versions, so change both together. Diesel's is in tests/interop/stacks/diesel/Cargo.toml.
 # Rails, Symfony, sql-migrate and the libraries for Java and Go come from Debian, and the manual names their versions in Debian 12.
-PYPI_PACKAGES = celery~=5.7.0 cloudevents~=2.2.0 'faststream[rabbit]~=0.7.0' pika~=1.5.0 \
+PYPI_PACKAGES = celery~=5.7.0 cloudevents~=2.2.0 'faststream[rabbit]~=0.7.0' aio-pika~=10.1.0 pika~=1.5.0 \
 	alembic~=1.20.0 asyncpg~=0.32.0 django~=5.2.0 'psycopg[binary]~=3.3.0' 'sqlalchemy[asyncio]~=2.1.0'
 NPM_PACKAGES = @nestjs/common@12 @nestjs/core@12 @nestjs/microservices@12 amqp-connection-manager@5 amqplib@2 \
 	reflect-metadata@0.2 rxjs@7 drizzle-kit@0.31 drizzle-orm@0.45 knex@3.3 pg@8 typeorm@1.1 liquibase@4.28
