@@ -9,7 +9,6 @@ use serde_json::Value;
 use super::{CONSUMERS, DEPLOY, INCIDENT};
 use crate::alerts::recipe::{job_of, system_log, uptime_service};
 use crate::harness::manual;
-use crate::world::DEADLINE;
 use machine::Machine;
 use reader::{Reader, between};
 
@@ -43,7 +42,7 @@ fn the_runbooks_lead_through_a_missing_binding_a_full_queue_and_an_outage_of_the
     lose_the_binding(&mut shop, &mut on_call);
     fill_the_queue(&mut shop, &mut on_call);
     stop_the_broker(&mut shop, &mut on_call);
-    send_a_message_by_hand(&mut shop);
+    send_a_message_by_hand(&mut shop, &mut on_call);
 }
 
 fn lose_the_binding(shop: &mut Shop, on_call: &mut Reader) {
@@ -181,7 +180,7 @@ fn let_the_consumer_fail(shop: &mut Shop, on_call: &mut Reader) {
 }
 
 /// Sends a message without an id, as somebody may do from RabbitMQ's management page.
-fn send_a_message_by_hand(shop: &mut Shop) {
+fn send_a_message_by_hand(shop: &mut Shop, on_call: &mut Reader) {
     let publish = "import os, pika; \
         channel = pika.BlockingConnection(pika.URLParameters(os.environ['URL'])).channel(); \
         channel.confirm_delivery(); channel.basic_publish('orders', 'order.test', 'hello')";
@@ -193,7 +192,16 @@ fn send_a_message_by_hand(shop: &mut Shop) {
 
     shop.append("order.rated");
     shop.assert_handled_once_and_in_order();
-    assert_eq!(shop.machine.broker().drain("billing.dead", 1, DEADLINE)[0].text(), "hello");
+    shop.machine.wait_until("the alert names the dead-letter queue", |machine| {
+        on_call.run(machine, "outboxd alerts").1.contains(r#""billing.dead" has 1"#)
+    });
+
+    let [peek, purge] = manual::blocks_under(CONSUMERS, "Look at dead-lettered messages")[..] else {
+        panic!("the page must show the message, and then delete it")
+    };
+    assert!(on_call.run(&mut shop.machine, peek.trim()).1.contains("hello"));
+    on_call.run(&mut shop.machine, purge.trim());
+    confirm_that_it_is_over(shop, on_call);
 }
 
 /// Tries the two ways that the page offers if the order does not matter. The inbox drops what they send.

@@ -83,6 +83,9 @@ impl Reader {
             ["rabbitmqctl", ref arguments @ ..] => {
                 machine.rabbit.ctl(&Vec::from_iter(arguments.iter().map(|word| word.trim_matches('\''))));
             }
+            ["rabbitmq-queues", ref arguments @ ..] => {
+                return (true, machine.rabbit.tool(words[0], arguments));
+            }
             ["systemctl", "start", "rabbitmq-server"] => machine.rabbit.restart(),
             ["systemctl", "restart", unit] => {
                 machine.stop(unit);
