@@ -158,9 +158,6 @@ impl Replay {
     /// from the checkpoint, so at most one window arrives twice. If the interrupted run began over a day ago, the queue
     /// must be empty again, or [`allow_nonempty`](Self::allow_nonempty) be set.
     ///
-    /// A window holds up to 1,000 events if `window` is not set, the queue has no consumer, and the database takes
-    /// 10 ms or more to answer.
-    ///
     /// # Errors
     /// Fails if a server cannot be reached or denies access, if the queue does not exist, if its name or the rate is
     /// invalid, if `retention` is zero, or if row security allows the role no row. The checkpoint survives an error,

@@ -41,10 +41,6 @@ const STREAM_LAG: Duration = Duration::from_secs(7);
 /// With a rate limit, a window holds only the events for about this many seconds, so that they are not sent in bursts.
 const BURST_SECONDS: f64 = 0.1;
 
-/// Each window costs about ten round trips to the database. From this round trip on, those take longer than the
-/// sending, so a window may hold a whole page of the search.
-const FAR_ROUND_TRIP: Duration = Duration::from_millis(10);
-
 const NEEDS_WRITE_PERMISSION: &str = "the broker's user needs the write permission on amq.default";
 
 struct ReplayRun<'a> {
@@ -54,7 +50,6 @@ struct ReplayRun<'a> {
     session: Session,
     store: CheckpointStore,
     checkpoint: Checkpoint,
-    is_database_far: bool,
     /// The queue's numbers of ready messages and of consumers when they were last read.
     seen_counts: Option<QueueCounts>,
     /// The number of events that had been sent when `seen_counts` was read.
@@ -97,7 +92,6 @@ pub(super) fn run(
     let postponed = replay.rows.iter().flat_map(Rows::iter).filter(|row| *row > span.last).count() as u64;
     let replayed =
         Replayed { postponed, refused, held_back, resumed, resumed_after: span.after, ..Replayed::default() };
-    let is_database_far = store.round_trip()? >= FAR_ROUND_TRIP;
     let mut run = ReplayRun {
         replay,
         config,
@@ -105,7 +99,6 @@ pub(super) fn run(
         session,
         store,
         checkpoint,
-        is_database_far,
         seen_counts: counts,
         sent_when_seen: 0,
         fetched: 0,
@@ -253,13 +246,14 @@ impl ReplayRun<'_> {
     /// Sends these rows, window by window. Returns whether the replay should continue.
     fn page(&mut self, rows: &[i64]) -> Result<bool> {
         self.store.keep_lock(RENEWAL)?;
+        let Settings { window, window_bytes, .. } = *self.config;
         let rate = match self.replay.rate {
             Some(rate) if !self.replay.dry_run => rate,
             _ => f64::INFINITY,
         };
-        let window_rows = self.window_rows().min((rate * BURST_SECONDS) as usize).max(1);
+        let window_rows = window.min((rate * BURST_SECONDS) as usize).max(1);
         for rows in rows.chunks(window_rows) {
-            for rows in published::by_size(&mut self.store.outbox, rows, self.config.window_bytes)? {
+            for rows in published::by_size(&mut self.store.outbox, rows, window_bytes)? {
                 self.pause_until(self.next_window)?;
                 let began = Instant::now();
                 let sent_before = self.replayed.sent;
@@ -272,14 +266,6 @@ impl ReplayRun<'_> {
             }
         }
         Ok(true)
-    }
-
-    /// Returns the number of events after which the checkpoint is saved, at the latest. A window stays small while the
-    /// queue has a consumer, because a larger burst could overflow a short queue with which that consumer keeps up.
-    fn window_rows(&self) -> usize {
-        let has_no_consumer = self.seen_counts.is_some_and(|counts| counts.consumers == 0);
-        let may_grow = self.is_database_far && has_no_consumer && !self.config.is_window_given;
-        if may_grow { usize::MAX } else { self.config.window }
     }
 
     fn window(&mut self, rows: &[i64]) -> Result<()> {

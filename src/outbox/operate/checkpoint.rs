@@ -90,15 +90,6 @@ impl CheckpointStore {
         })
     }
 
-    /// Returns the shorter of two round trips of the lock's session, because a busy server can delay one of them. A dry
-    /// run has no such session, and gets zero.
-    pub(crate) fn round_trip(&mut self) -> Result<Duration> {
-        let at_login = self.lock.as_ref().map_or(Duration::ZERO, |lock| lock.round_trip);
-        let began = Instant::now();
-        self.keep_lock(Duration::ZERO)?;
-        Ok(began.elapsed().min(at_login))
-    }
-
     /// Reads the replay's checkpoint, if there is one. Call this before the first write. Fails if the role lacks
     /// privileges on the checkpoint table.
     pub(crate) fn load(&mut self) -> Result<Option<Checkpoint>> {

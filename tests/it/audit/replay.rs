@@ -8,7 +8,7 @@ use outboxd::replay::Replay;
 use serde_json::json;
 
 use super::shop::{AUDIT, REPLAY, Shop, missing, named, pipe};
-use crate::harness::{AmqpValue, Direction, ExchangeType, Message, unique};
+use crate::harness::{AmqpValue, ExchangeType, Message, unique};
 use crate::world::DEADLINE;
 
 /// Routes all events to a new fanout exchange. Returns the exchange, and another consumer's queue that is bound to it.
@@ -33,30 +33,6 @@ fn replay_limits_each_window_to_window_bytes() {
         true
     });
     assert_eq!((replayed.unwrap().is_complete(), sent), (true, vec![2, 3, 5]));
-}
-
-#[test]
-fn the_window_of_a_replay_grows_for_a_far_database_unless_it_is_set_or_the_queue_has_a_consumer() {
-    let mut shop = Shop::with(1100);
-    let proxy = shop.world.proxy_database();
-    proxy.delay(Direction::ToClient, Duration::from_millis(10));
-    let checkpoints = |builder: outboxd::config::Builder, queue: &str| {
-        let mut sent = Vec::new();
-        let replayed = Replay::to(queue).run_with(&builder.build().unwrap(), |so_far| {
-            sent.push(so_far.sent);
-            true
-        });
-        assert!(replayed.unwrap().is_complete());
-        sent
-    };
-    assert_eq!(checkpoints(shop.world.builder(), &shop.world.queue()), [1000, 1100]);
-    let small = [256, 512, 768, 1000, 1100];
-    assert_eq!(checkpoints(shop.world.builder().set("window", 256), &shop.world.queue()), small);
-
-    let mut connection = amiquip::Connection::insecure_open(&shop.world.amqp_url).unwrap();
-    let channel = connection.open_channel(None).unwrap();
-    let _consumer = channel.basic_consume(&shop.queue, amiquip::ConsumerOptions::default()).unwrap();
-    assert_eq!(checkpoints(shop.world.builder(), &shop.queue), small);
 }
 
 #[test]
