@@ -114,9 +114,12 @@ pub(crate) fn with_constant(statement: &str, constant: &str) -> String {
 }
 
 /// Puts an empty array in the place of each parameter. All parameters of the statement must be arrays.
+///
+/// The subquery hides the array from the planner. A condition that is known to match no row would let it scan any
+/// partial index, from end to end.
 pub(crate) fn with_empty_arrays(statement: &str) -> String {
     let piece = |(place, text): (usize, &str)| match text.split_once(' ') {
-        Some((_, kind)) if place % 2 == 1 => format!("(array[]::{kind})"),
+        Some((_, kind)) if place % 2 == 1 => format!("((select array[]::{kind})::{kind})"),
         _ => text.into(),
     };
     statement.split('\0').enumerate().map(piece).collect()
