@@ -81,7 +81,7 @@ settings! {
     Claim {
         batch_rows: usize = "2000", "max. events per claim (one locked batch)",
             count!(usize, "1" to "10000");
-        batch_bytes: usize = "8MiB", "max. bytes of payloads and headers per claim",
+        batch_bytes: usize = "8MiB", "max. payload and header bytes per claim",
             size!("1KiB" to "256MiB", like "8MiB");
         claim_max_idle = "60s", "idle-in-transaction timeout of a claim",
             duration!("5s" to "1h", like "60s") => database.claim_max_idle;
