@@ -54,7 +54,9 @@ pub(crate) fn schema_sql(table: &TableName) -> String {
 }
 
 impl CheckpointStore {
-    pub(crate) fn new(outbox: Outbox, vhost: String, queue: String, selection: String) -> Self {
+    /// Creates the store. The questions on its outbox share transactions, because each window of a replay asks several.
+    pub(crate) fn new(mut outbox: Outbox, vhost: String, queue: String, selection: String) -> Self {
+        outbox.pool.is_sharing = true;
         let key = values![vhost, queue, selection];
         Self { outbox, key, lock: None, renewed: Instant::now(), has_table: false }
     }
@@ -171,5 +173,11 @@ impl CheckpointStore {
             Query::new(WHAT, statement, parameters.or(&self.key)).changing().rows(&mut self.outbox)?;
         }
         Ok(())
+    }
+}
+
+impl Drop for CheckpointStore {
+    fn drop(&mut self) {
+        self.outbox.pool.stop_sharing();
     }
 }

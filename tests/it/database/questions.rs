@@ -7,6 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use outboxd::outbox::{Filter, Outbox, Skip};
+use outboxd::replay::Replay;
 use outboxd::testing::questions::together;
 
 use crate::harness::{Pooler, Servers, wait_until};
@@ -159,6 +160,30 @@ fn once_sends_its_events_before_it_searches_the_backlog_for_shared_ids() {
         output.stdout.contains("published 1") && output.stderr.contains("share the id 900"),
         "{output:?}"
     );
+}
+
+#[test]
+fn a_replay_holds_no_lock_while_it_waits_or_after_its_end() {
+    let mut world = World::new();
+    world.sql("alter table event_outbox set (autovacuum_enabled = false)");
+    world.insert_many("any", 3);
+    world.sql("update event_outbox set status = 'PUBLISHED', published_at = now()");
+    let settings = world.builder().set("window", 1).build().unwrap();
+    for dry_run in [true, false] {
+        let mut replay = Replay::to(world.queue());
+        replay.dry_run = dry_run;
+        let replayed = replay.run_with(&settings, |_| {
+            world
+                .client
+                .batch_execute("begin; set local lock_timeout = '30s'; lock table event_outbox; commit")
+                .is_ok()
+        });
+        assert_eq!(replayed.map(|it| (it.sent, it.stopped)), Ok((3, None)));
+
+        replay.allow_nonempty = true;
+        replay.run_with(&settings, |_| true).unwrap();
+        world.sql(LOCK);
+    }
 }
 
 /// A pooler closes its server session if a client exits within a transaction.
