@@ -253,6 +253,8 @@ impl ReplayRun<'_> {
         };
         let window_rows = window.min((rate * BURST_SECONDS) as usize).max(1);
         for rows in rows.chunks(window_rows) {
+            // The pause comes before the window's first question, whose transaction would otherwise stay open in it.
+            self.pause_until(self.next_window)?;
             for rows in published::by_size(&mut self.store.outbox, rows, window_bytes)? {
                 self.pause_until(self.next_window)?;
                 let began = Instant::now();
