@@ -175,7 +175,7 @@ fn a_replay_holds_no_lock_while_it_waits_or_after_its_end() {
         let replayed = replay.run_with(&settings, |_| {
             world
                 .client
-                .batch_execute("begin; set local lock_timeout = '30s'; lock table event_outbox; commit")
+                .batch_execute("begin; set local lock_timeout = '5s'; lock table event_outbox; commit")
                 .is_ok()
         });
         assert_eq!(replayed.map(|it| (it.sent, it.stopped)), Ok((3, None)));
