@@ -88,13 +88,10 @@ fn main() -> Result<()> {
 
 /// Writes an order and its event in the caller's transaction, so that both are committed or neither is.
 fn place_order(tx: &mut Transaction<'_>, item: &str) -> Result<(i64, String)> {
-    // The events of one item are published in the order of their commits, because every writer locks the item's key
-    // before it changes or locks a row.
-    let key = format!("item-{item}");
-    outboxd::lock_keys(tx, &[&key])?;
-
     let order: i64 =
         tx.query_one("insert into example_orders (item) values ($1) returning id", &[&item])?.get(0);
+    // The later events of this order get the same key, and so come after this one.
+    let key = format!("order-{order}");
     let event =
         NewEvent::new("order.created").payload(json!({ "order": order, "item": item })).ordering_key(key);
     let event_id = outboxd::append(tx, &event)?;

@@ -21,6 +21,10 @@ cross join regexp_replace(
 ) as code
 cross join left(encode(sha256(convert_to(code, 'UTF8')), 'hex'), 16) as fingerprint
 
+-- part: locks_key
+-- True if the function that `installed` describes takes an advisory lock. A comment does not count.
+strpos(code, 'pg_advisory_xact_lock') > 0
+
 -- name: states
 -- Describes the database's function for each of the signatures, in their order. `body` is null if there is no such
 -- function. `overload` is another function with the same name that accepts the same number of arguments, so that a call
@@ -33,7 +37,7 @@ select
     fingerprint,
     named is not null or strpos(prosrc, 'pg_notify(''outboxd_''') > 0 as resembles_ours,
     (select relname::text from pg_class where oid = served and oid is distinct from to_regclass($table)) as other_table,
-    strpos(prosrc, 'pg_advisory_xact_lock') > 0 as locks_key,
+    {locks_key} as locks_key,
     (select substr(setting, 10) from unnest(proconfig) as setting where setting ilike 'timezone=%') as time_zone,
     exists (
         select from pg_trigger where tgrelid = to_regclass($table) and tgfoid = ours.oid and tgenabled in ('O', 'A')
@@ -52,21 +56,6 @@ from unnest($signatures) with ordinality as wanted (signature, place)
 left join lateral (select * from pg_proc where oid = to_regprocedure(signature) offset 0) as ours on true
 {installed}
 order by place
-
--- name: has_keys
--- Returns whether an unfinished event, or one of the newest 1,000 events, has an ordering key.
--- Index: the partial index on key and id, and the primary key. Locks: none.
-select
-    (
-        select true
-        from {table}
-        where ordering_key is not null and status in ('WAITING', 'FAILED', 'DEAD')
-        order by (ordering_key collate "C"), id
-        limit 1
-    ) is true
-    or {has_id_index} and exists (
-        select from (select ordering_key from {table} order by id desc limit 1000) as newest where ordering_key <> ''
-    )
 
 -- name: replace
 -- Runs {statement}, which creates or replaces the functions with the {signatures}. CREATE OR REPLACE keeps a function's
@@ -121,7 +110,7 @@ end loop;
 
 -- part: require_text
 -- Ends the block if the table's payload is not text, because every append of the printed functions would fail. An error
--- would roll back the columns and indexes, which are all that an application with its own inserts needs.
+-- would roll back the columns, indexes and trigger, which are all that an application with its own inserts needs.
 -- This is PL/pgSQL for {before}.
 if exists (
     select
@@ -130,7 +119,7 @@ if exists (
     where attrelid = outbox and attname = 'payload' and typcategory <> 'S'
 ) then
     raise warning datatype_mismatch using message = concat(
-        'the payload of table ', {table_name}, ' is not text, so the functions of this file were skipped: ',
+        'the payload of table ', {table_name}, ' is not text, so the append functions of this file were skipped: ',
         'if you call them, run outboxd init on this table, without --print'
     );
     return;

@@ -1,30 +1,38 @@
 -- These statements check and advance the sequence that generates the table's ids.
 
--- name: of_table
--- Describes the sequence that generates the table's ids. It belongs to an identity column, or is used by the default of
--- the column or of its domain. Returns no rows if there is no such sequence. Reads the catalog only.
--- $table text: the table's quoted name
-select
-    seqrelid::regclass::text as name,
-    seqincrement < 0 as falls,
-    seqcache as cache,
-    attlen as id_bytes,
-    has_sequence_privilege(seqrelid, 'select') and has_column_privilege(attrelid, attnum, 'select') as is_readable
+-- part: id_sequence
+-- Is the FROM and WHERE clause that finds the sequence for the ids of the table with the oid {column}. The sequence belongs
+-- to an identity column, or is used by the default of the column or of its domain.
 from pg_attribute
 left join pg_attrdef on adrelid = attrelid and adnum = attnum
 join pg_type on pg_type.oid = atttypid
 cross join pg_get_expr(coalesce(adbin, typdefaultbin), attrelid) as drawn
-join pg_sequence on case
-    when drawn is null then seqrelid = pg_get_serial_sequence($table, 'id')::regclass
-    else drawn = 'nextval(''' || replace(seqrelid::regclass::text, '''', '''''') || '''::regclass)'
-        -- This matches the old form nextval('name'::text). The names are compared as text, because to_regclass would
-        -- fail on a schema that the role may not use.
-        or parse_ident(substring(drawn from '^nextval[(]+''(.+)''::text[)]::regclass[)]$'), false) in (
-            parse_ident(seqrelid::regclass::text),
-            (select parse_ident(relnamespace::regnamespace::text) || relname::text from pg_class where oid = seqrelid)
-        )
+join pg_sequence on seqrelid = case
+    when drawn is null then pg_get_serial_sequence(attrelid::regclass::text, 'id')::regclass::oid
+    else (
+        select seqrelid
+        from pg_sequence
+        where drawn = 'nextval(''' || replace(seqrelid::regclass::text, '''', '''''') || '''::regclass)'
+            -- This matches the old form nextval('name'::text). The names are compared as text, because to_regclass would
+            -- fail on a schema that the role may not use.
+            or parse_ident(substring(drawn from '^nextval[(]+''(.+)''::text[)]::regclass[)]$'), false) in (
+                parse_ident(seqrelid::regclass::text),
+                (select parse_ident(relnamespace::regnamespace::text) || relname::text from pg_class where oid = seqrelid)
+            )
+        limit 1
+    )
 end
-where attrelid = to_regclass($table) and attname = 'id'
+where attrelid = {column} and attname = 'id'
+
+-- name: of_table
+-- Describes the sequence that generates the table's ids. Returns no rows if there is none, or if it counts down.
+-- Reads the catalog only.
+-- $table text: the table's quoted name
+select
+    seqrelid::regclass::text as name,
+    attlen as id_bytes,
+    has_sequence_privilege(seqrelid, 'select') and has_column_privilege(attrelid, attnum, 'select') as is_readable
+{id_sequence to_regclass($table)} and seqincrement > 0
 
 -- name: behind
 -- Returns a row if the sequence is behind, which means that its next value is not above the table's highest id.

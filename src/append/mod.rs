@@ -17,7 +17,7 @@ use crate::shell::DEFAULT_TABLE;
 use crate::outbox::connect::failure::{failure, of_application};
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, render, values};
 use crate::outbox::table::function::Function;
 use crate::outbox::table::{init_command, widen_event_id};
 use new_event::{Due, NewEvent};
@@ -27,10 +27,6 @@ const ROWS_MAX: usize = 10_000;
 
 /// One statement sends at most this many bytes of events to the server. A larger event is sent alone.
 const BYTES_MAX: usize = 64 << 20;
-
-/// One call locks at most this many ordering keys before it writes. They fill the transaction's list of about 100
-/// locks, so that the append function locks no further key out of the sorted order.
-const FIRST_KEYS_MAX: usize = 110;
 
 /// Writes events into an outbox table of any name, in the caller's transaction.
 ///
@@ -88,11 +84,10 @@ impl Writer {
         self.lock_keys(transaction, &keys)?;
 
         let mut ids = Vec::with_capacity(events.len());
-        let mut keys = first_keys(events);
         let mut rest = events;
         while !rest.is_empty() {
             let (now, later) = rest.split_at_checked(at_once(rest)).unwrap_or((rest, &[]));
-            ids.extend(self.write(transaction, now, std::mem::take(&mut keys))?);
+            ids.extend(self.write(transaction, now)?);
             rest = later;
         }
         Ok(ids)
@@ -115,14 +110,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Locks `first_keys` and writes `events`, in one statement. That statement takes the locks itself, so that they
-    /// are sorted, and are also taken beside the append function of an earlier release.
-    fn write(
-        &self,
-        transaction: &mut Transaction<'_>,
-        events: &[NewEvent],
-        first_keys: Vec<&str>,
-    ) -> Result<Vec<String>> {
+    /// Writes `events` in one statement.
+    fn write(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
         let (function, payload_type, payloads) = if events.iter().any(|event| event.is_binary) {
             (Function::AppendBytes, "bytea", values![payloads = column(events, NewEvent::payload_bytes)])
         } else {
@@ -155,28 +144,10 @@ impl Writer {
             let ours = refused(&self.table, function, &error);
             if is_id_too_long(events, &error) { ours.with_remedy(widen_event_id(&self.table)) } else { ours }
         };
-        let words = [
-            ("append", &*function.name(&self.table)),
-            ("payload_type", payload_type),
-            (
-                "keys_are_locked",
-                &with_parts(if first_keys.is_empty() { "true" } else { "{first_keys_are_locked}" }),
-            ),
-        ];
-        let values = values.or(&payloads).or(&values![first_keys, table = quoted_table(&self.table)]);
-        transaction.rows(&render(sql::append::EVENTS, &words), values).map_err(failed)?;
+        let words = [("append", &*function.name(&self.table)), ("payload_type", payload_type)];
+        transaction.rows(&render(sql::append::EVENTS, &words), values.or(&payloads)).map_err(failed)?;
         Ok(ids)
     }
-}
-
-/// Returns the first distinct ordering keys of `events`. An empty key takes no lock, because it is usually an ORM's
-/// word for none, and all writers would then commit in turn.
-fn first_keys(events: &[NewEvent]) -> Vec<&str> {
-    let mut seen = BTreeSet::new();
-    // The keys of ordered events have been locked already.
-    let keys =
-        events.iter().filter(|event| !event.is_ordered).filter_map(|event| event.ordering_key.as_deref());
-    keys.filter(|key| !key.is_empty() && seen.insert(*key)).take(FIRST_KEYS_MAX).collect()
 }
 
 /// Collects one value from each event, to be sent as an array parameter.
@@ -197,10 +168,10 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
     let class = code.and_then(|state| state.code().get(..2));
     match class {
         Some("22" | "23") => ours.of_kind(Kind::Invalid),
-        _ if code == Some(&SqlState::T_R_DEADLOCK_DETECTED) => ours
+        _ if function == Function::LockKeys && code == Some(&SqlState::T_R_DEADLOCK_DETECTED) => ours
             .with_remedy(
-                "roll back and retry the transaction; to avoid such deadlocks, let every writer lock all its \
-                 keys with one call of lock_keys, before it changes or locks a row",
+                "roll back and retry the transaction; to avoid such deadlocks, let it lock all its keys with one \
+                 call of lock_keys, before it changes or locks a row",
             ),
         _ if function == Function::LockKeys && code == Some(&SqlState::OUT_OF_MEMORY) => {
             ours.with_remedy("lock fewer keys in one transaction, or raise max_locks_per_transaction")
@@ -259,9 +230,10 @@ fn at_once(events: &[NewEvent]) -> usize {
 
 /// Writes one event into the table `event_outbox`, in the caller's transaction, and returns its id.
 ///
-/// The event is published only if the transaction commits. The call takes one round trip, and locks the
-/// event's [ordering key](NewEvent::ordering_key). To write into another table, use a [`Writer`]. The transaction must
-/// come from the version of the `postgres` crate that is re-exported as `outboxd::postgres`.
+/// The event is published only if the transaction commits. The call takes one round trip, and waits for no other
+/// writer, unless the event is [ordered](NewEvent::ordered) or repeats an uncommitted event's id. To write into another
+/// table, use a [`Writer`]. The transaction must come from the version of the `postgres` crate that is re-exported as
+/// `outboxd::postgres`.
 ///
 /// ```no_run
 /// use outboxd::NewEvent;
@@ -282,9 +254,9 @@ fn at_once(events: &[NewEvent]) -> usize {
 /// that case nothing is written, and the transaction stays usable.
 ///
 /// Every other error aborts the transaction. The kind is also [`Kind::Invalid`] if the server rejects a value, a
-/// duplicate id, or an event that would expire before its [`available_at`](NewEvent::available_at). A deadlock with
-/// another writer of the key is a [`Kind::Conflict`], which [`lock_keys`] prevents. Other causes are a missing table,
-/// function or privilege, and a lost session.
+/// duplicate id, or an event that would expire before its [`available_at`](NewEvent::available_at). A deadlock or a
+/// serialization failure is a [`Kind::Conflict`]. Other causes are a missing table, function or privilege, and a lost
+/// session.
 pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<String> {
     default_writer().append(transaction, event)
 }
@@ -294,8 +266,7 @@ pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<Str
 /// The call takes one round trip per 10,000 events or 64 MiB, and none for an empty list. If [`NewEvent::check`]
 /// rejects any event, no event is written.
 ///
-/// The events' [ordering keys](NewEvent::ordering_key) are locked first, in sorted order, so two calls do not deadlock.
-/// That holds if either all or none of the events are [ordered](NewEvent::ordered).
+/// The keys of [ordered](NewEvent::ordered) events are locked first, in sorted order, so two calls do not deadlock.
 ///
 /// # Errors
 /// Fails in the same cases as [`append`]. If `check` rejects one of several events, the error gives its index in
@@ -304,11 +275,12 @@ pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Res
     default_writer().append_all(transaction, events)
 }
 
-/// Locks ordering keys of the table `event_outbox` until the transaction ends.
+/// Locks ordering keys of the table `event_outbox` until the transaction ends, so that the writers who call this commit
+/// in turn. An [ordering key](NewEvent::ordering_key) keeps its order without it.
 ///
-/// **Lock all the transaction's keys first, with one call, before it changes or locks a row.** An append locks its key
-/// too, but by then the transaction may hold rows or other keys, and can deadlock with another writer. Writers in other
-/// languages take the same locks with the SQL function `outbox_lock_keys`.
+/// **Lock all the transaction's keys first, with one call, before it changes or locks a row.** A transaction that
+/// already holds rows or other keys can deadlock with another writer. Writers in other languages take the same locks
+/// with the SQL function `outbox_lock_keys`.
 ///
 /// ```no_run
 /// use outboxd::NewEvent;

@@ -40,7 +40,6 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 ///
 /// let mut client = outboxd::connect("postgres://app@localhost/app")?;
 /// let mut tx = client.transaction()?;
-/// outboxd::lock_keys(&mut tx, &["order-7"])?; // before the transaction changes or locks a row
 /// tx.execute("update orders set status = 'paid' where id = $1", &[&7])?;
 /// outboxd::append(&mut tx, &event)?;
 /// tx.commit()?;
@@ -145,16 +144,16 @@ impl NewEvent {
     /// Sets the ordering key, of at most 1,024 bytes. Events with the same key are published one at a time, in the
     /// order of their row ids. Default: no key, so the event may be published in any order.
     ///
-    /// The append locks the key until the transaction ends, so that the key's events get their ids in the order of
-    /// their commits. Call [`lock_keys`](crate::lock_keys) first, to prevent deadlocks. The session's `lock_timeout`
-    /// bounds the wait. An empty key is not locked, and neither are the keys after a transaction's first 100 or so,
-    /// which could fill the server's lock table.
+    /// Change or lock the row that the event is about first, and then append. If the transaction has seen another's
+    /// change, or has waited for it, its events of the key then come after that transaction's. Transactions that have
+    /// nothing to do with each other may come in either order. The commit may give the row a new id, so refer to an
+    /// event by its event id.
     pub fn ordering_key(self, key: impl Into<String>) -> Self {
         Self { ordering_key: Some(key.into()), ..self }
     }
 
-    /// Makes the append lock the ordering key even if it is empty, or if the transaction has locked 100 keys already.
-    /// The lock then costs one more round trip, and has the limits of [`lock_keys`](crate::lock_keys).
+    /// Makes the append lock the ordering key until the transaction ends, so that the writers who do so commit in turn.
+    /// The lock costs one more round trip, and has the limits of [`lock_keys`](crate::lock_keys). Default: no lock.
     pub fn ordered(self) -> Self {
         Self { is_ordered: true, ..self }
     }

@@ -72,7 +72,7 @@ pub(super) fn command() -> Command {
                 .help("events with the same key are published in order"),
         )
         .arg(
-            switch("ordered", "lock even an empty ordering key; any other is always locked")
+            switch("ordered", "wait for the writers that have locked the ordering key")
                 .requires("event_ordering_key"),
         )
         .arg(valued("event_headers", "headers", "JSON").help("the message's headers, as a JSON object"))

@@ -13,6 +13,7 @@ use crate::outbox::copies::surroundings;
 use crate::outbox::inspect::{self, Peers};
 use crate::outbox::operate::alert_facts::AlertFacts;
 use crate::outbox::read_only::read_only_scope;
+use crate::outbox::table::order;
 use crate::publisher::{CLOSE_MAX, ConnectedNode, Session, State};
 use crate::source::{Counting, grouped};
 
@@ -115,6 +116,7 @@ fn check_database(
     findings.extend(alerts::of_hidden_rows(&facts, table));
     findings.extend(alerts::of_events(&facts, late_after, settings));
     findings.extend(secrets::unerased(outbox, late_after, false)?);
+    findings.extend(order::errors(outbox)?);
     for survey in sources::survey(outbox, Counting::Late(late_after))? {
         findings.extend(alerts::of_source(&grouped(&survey.findings), table));
         findings.extend(alerts::of_late_rows(&survey, late_after, table));

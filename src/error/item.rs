@@ -10,6 +10,9 @@ pub(crate) const GRANTS: &str = "grants";
 /// The finding is about the outbox's indexes.
 pub(crate) const INDEXES: &str = "indexes";
 
+/// The finding says that the events of an ordering key can lose their order.
+pub(crate) const ORDER: &str = "order";
+
 /// The finding says that a publication keeps the outbox from being updated.
 pub(crate) const REPLICA_IDENTITY: &str = "replica_identity";
 

@@ -12,7 +12,7 @@ use crate::config::TableName;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::CALL_MAX;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Prepared, Step, quoted_table, session, source};
+use crate::outbox::sql::{Prepared, Step, order_trigger, quoted_table, session, source};
 
 const WHAT: &str = "reading a source";
 
@@ -133,6 +133,9 @@ fn begin(pooled: &PooledSession, access: Access) -> String {
         statements.push(session::NO_TRANSACTION_TIMEOUT);
     }
     statements.extend(planning);
+    if matches!(access, Access::Write) {
+        statements.push(order_trigger::KEEP_IDS);
+    }
     statements.join(";\n")
 }
 

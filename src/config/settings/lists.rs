@@ -9,7 +9,7 @@ use crate::message::SHORT_STRING_MAX;
 pub(super) const LIST: &str = "NAMES";
 
 /// The items of the alerts that can be switched off. The others say that a server or a named queue cannot be looked at.
-const IGNORABLE_ALERTS: [&str; 18] = [
+const IGNORABLE_ALERTS: [&str; 19] = [
     "due",
     "refused",
     "dead",
@@ -18,6 +18,7 @@ const IGNORABLE_ALERTS: [&str; 18] = [
     "unknown_status",
     "future",
     "unerased",
+    "order",
     "row_security",
     "read_only",
     "source",

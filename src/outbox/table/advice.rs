@@ -2,8 +2,9 @@
 
 use super::ddl::Index;
 use super::definition::{Relation, TableDefinition};
+use super::order::Trigger;
 use super::zones::{self, Age};
-use super::{QueryResult, check, ids, index, installed, partition, protect, row_security};
+use super::{QueryResult, check, ids, index, installed, order, partition, protect, row_security};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
@@ -62,26 +63,28 @@ pub(crate) fn findings_of(
 ) -> Result<Vec<Finding>> {
     let found = match depth {
         Depth::Quick => quick(connection, definition, config),
-        Depth::Full => schema_check(connection, definition, config)
+        Depth::Full => check_all(connection, definition, config)
             .and_then(|checked| full(connection, definition, checked, config)),
     };
     found.map_err(|error| failure(WHAT, &error))
 }
 
-/// The result of the schema check.
+/// What both `init` and the full checks need to know about the table.
 pub(super) struct Checked {
     pub(super) relation: Relation,
     pub(super) findings: Vec<Finding>,
+    pub(super) trigger: Trigger,
 }
 
-fn schema_check(
+fn check_all(
     connection: &mut Connection<'_>,
     definition: &TableDefinition,
     config: &Settings,
 ) -> QueryResult<Checked> {
     let relation = connection.ask("", |client| Relation::read(client, &definition.table))?;
     let findings = check::findings(connection, definition, &relation, config.max_failures)?;
-    Ok(Checked { relation, findings })
+    let trigger = connection.ask("", |client| Trigger::read(client, &definition.table))?;
+    Ok(Checked { relation, findings, trigger })
 }
 
 fn quick(
@@ -91,7 +94,8 @@ fn quick(
 ) -> QueryResult<Vec<Finding>> {
     let mut of_writes = Vec::new();
     if !definition.unlisted().is_empty() {
-        of_writes = schema_check(connection, definition, config)?.findings;
+        let relation = connection.ask("", |client| Relation::read(client, &definition.table))?;
+        of_writes = check::findings(connection, definition, &relation, config.max_failures)?;
     }
     // The table has passed the check that every new session runs, so the relay can still send some events.
     for finding in &mut of_writes {
@@ -110,13 +114,14 @@ fn quick(
 pub(super) fn full(
     connection: &mut Connection<'_>,
     definition: &TableDefinition,
-    Checked { relation, findings: of_writes }: Checked,
+    Checked { relation, findings: of_writes, trigger }: Checked,
     config: &Settings,
 ) -> QueryResult<Vec<Finding>> {
     let table = &definition.table;
     let mut findings = at_any_depth(connection, definition, of_writes, config)?;
     let time_zone = config.database.time_zone.as_deref();
     findings.extend(installed::findings(connection, definition, &relation, time_zone)?);
+    findings.extend(order::findings(connection, definition, trigger)?);
     findings.extend(check::status_default(connection, definition)?);
     findings.extend(connection.ask("", |client| protect::findings(client, table, &relation))?);
     if relation.is_partitioned {

@@ -13,7 +13,7 @@ const BODY: &str = "$body$";
 
 /// These are the fingerprints of all bodies that a release has installed, as the SQL part `installed` computes them.
 /// Any other body is somebody's edit, and is never replaced. A new file in `sql/schema` needs its entry here.
-pub(super) const FINGERPRINTS: [&str; 7] = [
+pub(super) const FINGERPRINTS: [&str; 9] = [
     "773ef7aa9ee24772", // 0004_append
     "48c65aef0da0fa35", // 0006_notify
     "c8e75bbd803af088", // 0009_lock_keys
@@ -21,11 +21,15 @@ pub(super) const FINGERPRINTS: [&str; 7] = [
     "3f46003ef94a3d5e", // 0013_append
     "2553d3fde05278ad", // 0015_append
     "bd94d45cbab9ed58", // 0018_append
+    "0754d5dd08cc2a14", // 0021_append
+    "2b23956ebb131ad5", // 0022_order_at_commit
 ];
 
 /// An SQL function that `init` creates in the table's schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Function {
+    /// The table's trigger calls this function, which orders the events of a key at the commit.
+    Order,
     Append,
     LockKeys,
     AppendOrdered,
@@ -40,10 +44,10 @@ impl Function {
     /// Returns the functions that `init` creates for a table with this payload type, apart from `Notify`.
     pub(super) fn all(payload: PayloadType) -> impl Iterator<Item = Self> {
         let bytes = (payload == PayloadType::BYTEA).then_some(Self::AppendBytes);
-        [Self::Append, Self::LockKeys, Self::AppendOrdered].into_iter().chain(bytes)
+        [Self::Order, Self::Append, Self::LockKeys, Self::AppendOrdered].into_iter().chain(bytes)
     }
 
-    /// Returns true if the function inserts the event's row itself, and so locks its key and writes its times.
+    /// Returns true if the function inserts the event's row itself, and so writes its times.
     pub(super) fn inserts(self) -> bool {
         matches!(self, Self::Append | Self::AppendBytes)
     }
@@ -51,6 +55,7 @@ impl Function {
     /// Returns the function's quoted name, in the table's schema.
     pub(crate) fn name(self, table: &TableName) -> String {
         let (suffix, short) = match self {
+            Self::Order => ("order_at_commit", "order"),
             Self::Append => ("append", "append"),
             Self::LockKeys => ("lock_keys", "lock_keys"),
             Self::AppendOrdered => ("append_ordered", "ordered"),
@@ -92,7 +97,8 @@ impl Function {
             Self::Notify => notify_statements().0,
             Self::LockKeys => schema!("0009_lock_keys"),
             Self::AppendOrdered => schema!("0012_append_ordered"),
-            Self::Append | Self::AppendBytes => schema!("0018_append"),
+            Self::Append | Self::AppendBytes => schema!("0021_append"),
+            Self::Order => schema!("0022_order_at_commit"),
         }
     }
 
@@ -100,7 +106,7 @@ impl Function {
         let name = self.name(table);
         let options = "text, jsonb, interval, interval, text, text, text";
         match self {
-            Self::Notify => format!("{name}()"),
+            Self::Order | Self::Notify => format!("{name}()"),
             Self::LockKeys => format!("{name}(text[])"),
             Self::Append | Self::AppendOrdered => format!("{name}(text, text, {options})"),
             Self::AppendBytes => format!("{name}(text, bytea, {options})"),
@@ -154,13 +160,15 @@ pub(super) fn replacing(
     let statement = ddl::in_schema(table, |table| {
         functions.iter().map(|function| function.create(table, payload)).collect::<Vec<_>>().join("\n")
     });
+    // The printed SQL has the block for the trigger's function inside the block for the others.
+    let outer = dollar_quote(if functions == [Function::Order] { "ordered" } else { "checked" }, table);
     render(
         sql::functions::REPLACE,
         &[
             ("before", before),
             ("statement", &statement),
             ("after", after),
-            ("outer", &dollar_quote("checked", table)),
+            ("outer", &outer),
             ("schema", &quote_literal(table.schema.as_deref().unwrap_or_default())),
             ("table_name", &quote_literal(&quoted_table(&bare))),
             ("signatures", &signatures.collect::<Vec<_>>().join(",\n        ")),
@@ -168,9 +176,24 @@ pub(super) fn replacing(
     ) + "\n"
 }
 
-/// Returns the printed SQL for the functions with which applications append events. Printing does not connect, so the
-/// SQL itself makes the checks that `installed.rs` makes for `init`.
+/// Returns the SQL that creates the trigger which orders the events of a key. The trigger's function must exist.
+pub(super) fn order_trigger(table: &TableName) -> String {
+    let values = [
+        ("outer", &*dollar_quote("checked", table)),
+        ("table_name", &quote_literal(&quoted_table(table))),
+        ("statement", &checks(&["{install_order_trigger}"], table)),
+    ];
+    render(sql::order_trigger::INSTALL, &values)
+}
+
+/// Returns the printed SQL for the trigger that orders events, and for the functions with which applications append
+/// them. It is one statement, so that a function loses its lock only together with the trigger's arrival. Printing does
+/// not connect, so the SQL itself makes the checks that `installed.rs` and `order.rs` make for `init`.
 pub(super) fn printed(table: &TableName, time_zone: Option<&str>) -> String {
+    let refusals = checks(&["{refuse_others}", "{refuse_obstacles}"], table);
+    let installation = checks(&["{install_order_trigger}"], table);
+    let trigger = replacing(&[Function::Order], table, PayloadType::TEXT, [&refusals, &installation]);
+
     let mut before = vec!["{refuse_others}", "{require_text}"];
     let mut after = String::new();
     if let Some(zone) = time_zone {
@@ -179,8 +202,8 @@ pub(super) fn printed(table: &TableName, time_zone: Option<&str>) -> String {
     } else {
         before.push("{require_zone}");
     }
-    let functions: Vec<_> = Function::all(PayloadType::TEXT).collect();
-    replacing(&functions, table, PayloadType::TEXT, [&checks(&before, table), &after])
+    let functions = [Function::Append, Function::LockKeys, Function::AppendOrdered];
+    replacing(&functions, table, PayloadType::TEXT, [&(trigger + &checks(&before, table)), &after])
 }
 
 /// Returns the printed SQL for the trigger of `init --notify`, and for the trigger's function.
@@ -190,11 +213,17 @@ pub(super) fn printed_notify(table: &TableName) -> String {
     replacing(&[Function::Notify], table, PayloadType::TEXT, [&before, trigger.trim()])
 }
 
+/// Returns the SQL parts in `statements`, filled in for the block of [`replacing`].
 fn checks(statements: &[&str], table: &TableName) -> String {
-    let name = quote_literal(&quoted_table(&TableName { schema: None, ..table.clone() }));
-    let fingerprints = FINGERPRINTS.map(quote_literal).join(", ");
-    render(&with_parts(&statements.join("\n")), &[("table_name", &name), ("fingerprints", &fingerprints)])
-        + "\n"
+    let bare = TableName { schema: None, ..table.clone() };
+    let values = [
+        ("table", &*quoted_table(table)),
+        ("table_name", &quote_literal(&quoted_table(&bare))),
+        ("fingerprints", &FINGERPRINTS.map(quote_literal).join(", ")),
+        ("orderer", &quote_literal(&Function::Order.signature(&bare))),
+        ("reads_newest", "true"),
+    ];
+    render(&with_parts(&statements.join("\n")), &values) + "\n"
 }
 
 #[cfg(test)]

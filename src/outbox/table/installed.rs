@@ -5,13 +5,13 @@ use postgres::{Client, Row};
 
 use super::definition::{Relation, TableDefinition};
 use super::function::{FINGERPRINTS, Function};
-use super::{QueryResult, attempt, init_command, zones};
+use super::{QueryResult, init_command, zones};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::item;
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::outbox::connect::connection::Connection;
-use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values, with_parts};
 
 /// How the body of a function in the database relates to the one that `init` would create.
 #[derive(Clone, PartialEq, Eq)]
@@ -32,8 +32,8 @@ pub(super) enum Body {
 pub(super) struct Installed {
     pub(super) function: Function,
     pub(super) body: Body,
-    /// This is true if the function inserts events without locking their keys.
-    pub(super) loses_order: bool,
+    /// This is true if the function locks the key of each event that it inserts, as that of outboxd 0.2 does.
+    locks_keys: bool,
     /// This is the configured zone if the function has to write times in it, and does not.
     pub(super) lacking_zone: Option<String>,
     pub(super) has_trigger: bool,
@@ -72,7 +72,7 @@ impl Installed {
             return Ok(Self {
                 function,
                 body: Body::Missing,
-                loses_order: false,
+                locks_keys: false,
                 lacking_zone: needed_zone.map(Into::into),
                 has_trigger: false,
                 name,
@@ -97,7 +97,7 @@ impl Installed {
         Ok(Self {
             function,
             body,
-            loses_order: function.inserts() && !locks_key,
+            locks_keys: function.inserts() && locks_key,
             lacking_zone: needed_zone.filter(|zone| !is_own(zone)).map(Into::into),
             has_trigger: row.try_get("has_trigger")?,
             name,
@@ -105,23 +105,15 @@ impl Installed {
         })
     }
 
-    /// Returns true if the function needs a new body, and `init` must not give it one.
-    pub(super) fn is_in_the_way(&self) -> bool {
-        match self.body {
-            Body::Current | Body::Missing | Body::Outdated => false,
-            Body::Edited => self.loses_order,
-            Body::OfTable(_) | Body::Foreign => true,
-        }
-    }
-
     /// Returns a warning if the function is not as `init` would leave it. `init` is the command line to suggest.
     pub(super) fn finding(&self, definition: &TableDefinition, init: &ShellCommand) -> Option<Finding> {
-        const LOSES_ORDER: &str = "does not lock an event's ordering key, so the events of one key can be \
-            published in the wrong order";
+        const LOCKS: &str = "locks each event's ordering key, so the application's transactions can deadlock";
         let table = &definition.table;
         let run_init = |words| Remedy::step(words, init.clone());
         let as_owner = run_init("as the table's owner, run:");
         let (what, remedy) = match (&self.body, &self.lacking_zone) {
+            // `order.rs` reports the missing trigger.
+            (Body::Missing, _) if self.function == Function::Order => return None,
             (Body::Missing, _) => ("is missing, so an application that calls it fails".into(), as_owner),
             (Body::OfTable(other), _) => (
                 format!("belongs to table {other:?}, so table {table} cannot have it"),
@@ -131,15 +123,17 @@ impl Installed {
                 format!("is not outboxd's function for table {table}"),
                 run_init("rename that function, then run:"),
             ),
-            (Body::Edited, _) if self.loses_order => (
-                format!("{LOSES_ORDER}; init does not replace it, because it has been edited"),
+            (Body::Edited, None) if self.locks_keys => (
+                format!("{LOCKS}; init does not replace it, because it has been edited"),
                 run_init("save your edit and the function's grants, drop the function, and run:")
                     .then("then repeat both"),
             ),
-            (Body::Outdated, _) if self.loses_order => {
-                (format!("is from an earlier outboxd, and {LOSES_ORDER}"), as_owner)
+            (Body::Outdated, _) if self.locks_keys => {
+                (format!("is from an earlier outboxd, and {LOCKS}"), as_owner)
             }
-            (Body::Outdated, _) => ("was created for another table name or payload type".into(), as_owner),
+            (Body::Outdated, _) => {
+                ("is from an earlier outboxd, or for another table name or payload type".into(), as_owner)
+            }
             (Body::Current | Body::Edited, Some(zone)) => (
                 format!("does not write its times in the zone {zone}, in which the relay reads them"),
                 run_init("as the table's owner and with the same time_zone, run:"),
@@ -155,7 +149,7 @@ impl Installed {
 }
 
 /// Returns a finding for each function that is not as `init` would leave it. The finding is an error if the function
-/// changes the order or the times of this table's events.
+/// changes the times of this table's events.
 pub(super) fn findings(
     connection: &mut Connection<'_>,
     definition: &TableDefinition,
@@ -170,22 +164,10 @@ pub(super) fn findings(
     for installed in &all {
         let Some(finding) = installed.finding(definition, &init) else { continue };
         let appends_here = matches!(installed.body, Body::Current | Body::Outdated | Body::Edited);
-        let is_harmful = appends_here
-            && (installed.lacking_zone.is_some()
-                || (installed.loses_order && has_keys(connection, definition)?));
-        findings.push(finding.fatal_if(is_harmful));
+        findings.push(finding.fatal_if(appends_here && installed.lacking_zone.is_some()));
     }
     findings.extend(overload(&all));
     Ok(findings)
-}
-
-/// Returns true if the table's recent events have ordering keys. A role that may not read the table sees none.
-fn has_keys(connection: &mut Connection<'_>, definition: &TableDefinition) -> QueryResult<bool> {
-    let has_id_index = definition.capabilities().has_id_index.to_string();
-    let values = [("table", &*quoted_table(&definition.table)), ("has_id_index", &has_id_index)];
-    let question = render(sql::functions::HAS_KEYS, &values);
-    let rows = attempt(connection, sql::session::BY_INDEX, &question, values![])?.unwrap_or_default();
-    rows.first().map_or(Ok(false), |row| row.try_get(0))
 }
 
 /// Returns a warning if the application has a function of its own with the same name as the append function.

@@ -9,6 +9,7 @@ pub(crate) mod function;
 pub(super) mod ids;
 mod index;
 mod installed;
+pub(crate) mod order;
 mod partition;
 pub(crate) mod protect;
 pub(crate) mod row_security;

@@ -15,7 +15,8 @@ use super::ddl::{self, Index};
 use super::definition::{Relation, TableDefinition};
 use super::function::{self, Function};
 use super::index::{self, IndexAction, IndexState};
-use super::installed::{Body, Installed};
+use super::installed::{self, Body, Installed};
+use super::order::{self, Trigger};
 use super::wait::{self, PAUSE, WAIT_MAX};
 use super::zones::{self, Age};
 use super::{QueryResult, check, elsewhere, ids, partition, protect, sequence};
@@ -35,8 +36,8 @@ const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The printed SQL begins with this comment.
 const ABOUT_FILE: &str = "\
--- This file makes the outbox of outboxd: a table, seven partial indexes, and three functions with which applications
--- append events. It can be applied again: it then adds what the table lacks, and updates the functions.
+-- This file makes the outbox of outboxd: a table, seven partial indexes, a trigger that keeps the order of each key, and
+-- three functions for appending events. It can be applied again: it then adds what the table lacks, and updates the functions.
 --
 -- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the
 -- file outside a transaction, as psql does by default. Writers then wait while an index is built, unless you add the
@@ -45,8 +46,9 @@ const ABOUT_FILE: &str = "\
 ";
 
 const ABOUT_FUNCTIONS: &str = "\
--- This block creates or updates the functions. It changes none if one of them has been edited or belongs to another
--- table, or if the payload is not text. A function keeps its owner, its grants, SECURITY DEFINER and its settings.
+-- This block creates or updates the trigger and the functions. It changes nothing if a function has been edited or belongs
+-- to another table, or if events have keys in a set-up that defeats the trigger. If the payload is not text, it makes only
+-- the trigger. An append function keeps its owner, its grants, SECURITY DEFINER and its settings.
 -- The functions name the table with its schema, so that they work under any search path.
 ";
 
@@ -55,8 +57,8 @@ const ABOUT_FUNCTIONS: &str = "\
 pub enum Initialised {
     /// The table did not exist, and was created.
     Created,
-    /// The table existed. `init` added missing columns, indexes, functions or autovacuum parameters, or advanced the id
-    /// sequence.
+    /// The table existed. `init` added missing columns, indexes, functions, the trigger or autovacuum parameters,
+    /// updated a function, or advanced the id sequence.
     Completed,
     /// The table existed, and `init` changed nothing.
     Unchanged,
@@ -68,16 +70,17 @@ pub(crate) enum Caller {
     /// An operator has run the command, which brings the functions up to date, or fails.
     Command,
     /// An application calls `init` at each start, perhaps with a role that owns nothing, and beside replicas of another
-    /// version. So that call adds what it may, and leaves the existing functions alone.
+    /// version. So that call changes only what it may, and warns of the rest.
     Application,
 }
 
 /// Returns the SQL that `outboxd init --print` writes, for a migration. It creates the table, or completes an existing
 /// one.
 ///
-/// Its last statement creates or updates the functions. That statement fails if it would replace an edited function or
-/// that of another table, or if the table has deadlines without a time zone. If the table exists with a payload that is
-/// not text, the statement only warns.
+/// Its last statement creates or updates the functions, and the trigger that keeps the order of each key. That statement
+/// fails if it would replace an edited function or that of another table, if events have keys in a set-up that defeats
+/// the trigger, or if the table has deadlines without a time zone. If the table exists with a payload that is not text,
+/// the statement makes only the trigger, and warns.
 pub fn schema_sql(table: &TableName) -> String {
     schema_sql_in_zone(table, None)
 }
@@ -95,10 +98,11 @@ pub fn notify_sql(table: &TableName) -> String {
     function::printed_notify(table)
 }
 
-/// Creates the outbox table with its indexes and functions, or adds the parts that an existing table lacks.
+/// Creates the outbox table with its indexes, functions and trigger, or adds the parts that an existing table lacks.
 ///
-/// It replaces no function that exists, and only logs a warning if one is out of date. So after an upgrade of outboxd,
-/// run the command `outboxd init`, or apply [`schema_sql`] in a migration.
+/// It also updates the functions of an earlier release. It only logs a warning if its role may not do so, or if events
+/// have keys in a set-up that defeats the trigger. So after an upgrade of outboxd, run the command `outboxd init`, or
+/// apply [`schema_sql`] in a migration.
 ///
 /// Call it outside a migration tool's lock and transaction. An index build can wait for that transaction, and for the
 /// replicas that wait for that lock, so no replica would start. Several replicas may call this function at the same
@@ -161,7 +165,7 @@ pub(crate) fn apply(database: &Database, notifies: bool, caller: Caller) -> Resu
         let mut init = Init { connection, table: &database.table, notifies, caller };
         init.prepare_session()?;
         let (definition, checked) = init.examine(&database)?;
-        let outcome = init.complete(&definition, &checked.relation, &database)?;
+        let outcome = init.complete(&definition, &checked, &database)?;
         if outcome == Initialised::Created {
             elsewhere::warn_of_second(connection, &database.table);
         }
@@ -243,14 +247,16 @@ impl Init<'_, '_> {
             findings = check::try_writes(self.connection, &definition, &relation)?;
             zones::require_known(self.connection, &definition, database, Age::Unlimited)?;
         }
-        Ok((definition, Checked { relation, findings }))
+        let trigger = self.connection.ask("", |client| Trigger::read(client, table));
+        let trigger = trigger.map_err(|error| init_failure(table, &error))?;
+        Ok((definition, Checked { relation, findings, trigger }))
     }
 
     /// Creates the table, or adds what it lacks.
     fn complete(
         &mut self,
         definition: &TableDefinition,
-        relation: &Relation,
+        Checked { relation, trigger, .. }: &Checked,
         database: &Database,
     ) -> Result<Initialised> {
         let table = self.table;
@@ -259,7 +265,7 @@ impl Init<'_, '_> {
             self.refuse_long_keys()?;
         }
         let FunctionChanges { required, upgrades } =
-            self.function_changes(definition, relation, database.time_zone.as_deref())?;
+            self.function_changes(definition, relation, trigger, database.time_zone.as_deref())?;
         let changes = [self.table_changes(definition, relation)?, required].concat();
 
         if !changes.is_empty() {
@@ -291,6 +297,8 @@ impl Init<'_, '_> {
         if self.caller == Caller::Command {
             // This check comes last, because its remedy needs the advanced sequence, and its query needs the indexes.
             self.refuse_repeated_ids(definition, relation)?;
+        } else {
+            self.log_what_is_left(definition, relation, database);
         }
         Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
     }
@@ -395,6 +403,7 @@ impl Init<'_, '_> {
         &mut self,
         definition: &TableDefinition,
         relation: &Relation,
+        trigger: &Trigger,
         time_zone: Option<&str>,
     ) -> Result<FunctionChanges> {
         let table = &relation.table;
@@ -405,40 +414,89 @@ impl Init<'_, '_> {
         let all = self.retry_on_lock_timeout(|client| {
             Installed::read(client, &functions, definition, relation, time_zone)
         })?;
-        let mut changes = FunctionChanges::default();
-        for installed in all {
-            let function = installed.function;
-            let finding = installed.finding(definition, &self.command("init"));
-            let may_change = is_command || installed.body == Body::Missing;
-            // The function of another outbox stops an application too, whose events would go into the wrong table.
-            let refuses =
-                installed.is_in_the_way() && (is_command || matches!(installed.body, Body::OfTable(_)));
-            if let Some(finding) = finding {
-                if let Some(error) = finding.clone().fatal_if(refuses).to_error() {
-                    return Err(error);
-                }
-                if !may_change {
-                    finding.log();
-                }
-            }
+        let lacks_append = all.iter().any(|it| it.function == Function::Append && it.body == Body::Missing);
 
-            let is_required = is_command || matches!(function, Function::Append | Function::Notify);
-            let statements = if is_required { &mut changes.required } else { &mut changes.upgrades };
-            if may_change && matches!(installed.body, Body::Missing | Body::Outdated) {
+        let mut changes = FunctionChanges::default();
+        // These statements run in one transaction, so that no function loses its lock before the table has the trigger.
+        let mut with_trigger = Vec::new();
+        for installed in &all {
+            self.refuse_other_function(installed, definition)?;
+            let function = installed.function;
+            let is_stale = matches!(installed.body, Body::Missing | Body::Outdated);
+            let is_new = installed.body == Body::Missing;
+            let statements = match function {
+                Function::Order | Function::Append | Function::AppendBytes => &mut with_trigger,
+                _ if is_command || (function == Function::Notify && is_new) => &mut changes.required,
+                _ => &mut changes.upgrades,
+            };
+            if is_stale {
                 statements.push(function::replacing(&[function], table, payload, ["", ""]));
             }
-            if let Some(zone) = installed.lacking_zone.as_deref().filter(|_| may_change) {
+            if let Some(zone) = installed.lacking_zone.as_deref().filter(|_| is_command || is_new) {
                 statements.push(function.set_zone(table, zone));
             }
-            if function == Function::Notify && !installed.has_trigger && !installed.is_in_the_way() {
+            if function == Function::Notify && !installed.has_trigger && installed.body != Body::Foreign {
                 statements.push(function::notify_trigger(table));
             }
+        }
+        if !trigger.is_installed {
+            with_trigger.push(function::order_trigger(table));
+        }
+
+        if is_command {
+            self.refuse_obstacle(trigger, definition)?;
+        }
+        if is_command || lacks_append {
+            changes.required.extend(with_trigger);
+        } else if !with_trigger.is_empty() && self.refuse_obstacle(trigger, definition).is_ok() {
+            changes.upgrades.push(with_trigger.join("\n"));
         }
         if relation.lacks_guard {
             let statements = if is_command { &mut changes.required } else { &mut changes.upgrades };
             statements.push(protect::guard(table));
         }
         Ok(changes)
+    }
+
+    /// Fails if a function that is not ours has the name of ours. Only the function of another outbox stops an
+    /// application too, whose events would go into the wrong table.
+    fn refuse_other_function(&self, installed: &Installed, definition: &TableDefinition) -> Result<()> {
+        let refuses = match installed.body {
+            Body::OfTable(_) => true,
+            Body::Foreign => self.caller == Caller::Command,
+            _ => false,
+        };
+        let finding = installed.finding(definition, &self.command("init"));
+        match finding.and_then(|finding| finding.fatal_if(refuses).to_error()) {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
+    }
+
+    /// Logs what an application's call has had to leave wrong with the functions and the trigger.
+    fn log_what_is_left(&mut self, definition: &TableDefinition, relation: &Relation, database: &Database) {
+        let connection = &mut *self.connection;
+        let of_functions =
+            installed::findings(connection, definition, relation, database.time_zone.as_deref());
+        let of_order = order::read_findings(connection, definition);
+        // The table is ready, so a failure to read the findings does not fail the call.
+        for finding in [of_functions, of_order].into_iter().flat_map(QueryResult::unwrap_or_default) {
+            finding.log();
+        }
+    }
+
+    /// Fails if events have keys in a set-up that defeats the trigger.
+    fn refuse_obstacle(&mut self, trigger: &Trigger, definition: &TableDefinition) -> Result<()> {
+        let Some(obstacle) = trigger.obstacles.first() else { return Ok(()) };
+        if definition.column("ordering_key").is_none() {
+            return Ok(());
+        }
+        let question = order::has_keys_sql(self.table, true);
+        let has_keys = self.retry_on_lock_timeout(|client| client.value(&question, values![]))?;
+        match obstacle.clone().fatal_if(has_keys).to_error() {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     fn command(&self, arguments: &'static str) -> ShellCommand {

@@ -6,18 +6,14 @@ use postgres::Client;
 use super::{QueryResult, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
-use crate::error::remedy::{Command, Remedy};
-use crate::outbox::sql::{self, ClientExt, quoted_table, render, values};
+use crate::error::remedy::Remedy;
+use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
 
 /// The state of the sequence that generates the table's row ids.
 pub(crate) struct Sequence {
     pub(crate) name: String,
     /// This is true if the role may read the sequence. Otherwise `near_end`, `behind` and `advance` are `None`.
     pub(crate) is_readable: bool,
-    /// This is true if the sequence's increment is negative.
-    falls: bool,
-    /// The number of ids that a session reserves at once.
-    cache: i64,
     /// The sequence's last value, if the sequence is close to running out of ids.
     near_end: Option<i64>,
     /// The table's highest id, if the sequence has not yet passed that id.
@@ -30,16 +26,9 @@ pub(crate) struct Sequence {
 impl Sequence {
     /// Returns a warning about the sequence's most serious problem, or `None` if no problem is known.
     pub(crate) fn finding(&self, table: &TableName) -> Option<Finding> {
-        let Self { name, cache, .. } = self;
+        let name = &self.name;
         let init = init_command(table);
         let (what, remedy) = match self {
-            Self { falls: true, .. } => (
-                format!(
-                    "sequence {name} counts down, so new events are sent before older ones with the same \
-                     ordering key"
-                ),
-                "give the sequence a positive increment, and restart it above the highest id".into(),
-            ),
             Self { near_end: Some(last), .. } => (
                 format!(
                     "sequence {name} is at {last}, with hardly any ids left: when they run out, writing \
@@ -63,33 +52,25 @@ impl Sequence {
                     ),
                 },
             ),
-            Self { cache: 2.., .. } => (
-                format!(
-                    "sequence {name} has a cache of {cache} ids for each session, so new events can \
-                     overtake older ones with the same ordering key"
-                ),
-                Command::Sql(format!("alter sequence {name} cache 1")).into(),
-            ),
             _ => return None,
         };
         Some(Finding::warning("sequence", what, remedy))
     }
 }
 
-/// Reads the state of the table's id sequence. Returns `None` if the ids do not come from a sequence.
+/// Reads the state of the table's id sequence. Returns `None` if the ids do not come from a rising sequence.
 pub(crate) fn read(client: &mut Client, table: &TableName) -> QueryResult<Option<Sequence>> {
     let table = quoted_table(table);
-    let rows = client.rows(sql::sequence::OF_TABLE, values![table = &table])?;
+    let rows = client.rows(&with_parts(sql::sequence::OF_TABLE), values![table = &table])?;
     let Some(row) = rows.first() else { return Ok(None) };
     let name: String = row.try_get("name")?;
     let is_readable: bool = row.try_get("is_readable")?;
-    let falls: bool = row.try_get("falls")?;
     let id_bytes: i16 = row.try_get("id_bytes")?;
 
     let mut near_end = None;
     let mut behind = None;
     let mut advance = None;
-    if is_readable && !falls {
+    if is_readable {
         let behind_sql = render(sql::sequence::BEHIND, &[("sequence", &name), ("table", &table)]);
         let parts = [("sequence", &*name), ("id_bytes", &id_bytes.to_string()), ("behind", &behind_sql)];
         let state = client.row(&render(sql::sequence::STATE, &parts), values![])?;
@@ -100,6 +81,5 @@ pub(crate) fn read(client: &mut Client, table: &TableName) -> QueryResult<Option
         }
     }
 
-    let cache = row.try_get("cache")?;
-    Ok(Some(Sequence { name, is_readable, falls, cache, near_end, behind, advance }))
+    Ok(Some(Sequence { name, is_readable, near_end, behind, advance }))
 }

@@ -1,6 +1,5 @@
 -- This function writes an event in the transaction of its caller, who needs INSERT on the table, and returns the event id.
--- It locks the event's ordering key until the transaction ends, so that the events of a key get their ids in the order of
--- their commits. It raises SQLSTATE 22023 for an event that the relay could never send.
+-- It raises SQLSTATE 22023 for an event that the relay could never send.
 create or replace function {function}(
     event_type   text,
     payload      {payload_type},
@@ -16,9 +15,7 @@ language plpgsql volatile security invoker
 as $body$
 #variable_conflict use_variable
 declare
-    written_at timestamptz;
-    key_lock bigint;
-    held_locks text;
+    written_at constant timestamptz := clock_timestamp();
     -- This variable converts the event's type to the type of its column, which may be an enum.
     kind {table}.event_type%type;
     -- Each of these digits stands for 5 bits of a ULID.
@@ -111,19 +108,8 @@ begin
     if fault is not null then
         raise exception using errcode = '22023', message = 'the event could never be sent: ' || fault;
     end if;
-    if ordering_key <> '' then
-        -- Each lock takes a place in the server's lock table, which an import must not fill. So a transaction lists its
-        -- locks in a setting, and takes no more once that list has about 100 entries.
-        key_lock := hashtextextended(ordering_key collate "C", $name${table}$name$::regclass::oid::bigint);
-        held_locks := coalesce(current_setting('outboxd.key_locks', true), '');
-        if octet_length(held_locks) < 1700 and strpos(held_locks, to_hex(key_lock) || ' ') = 0 then
-            -- An assignment takes less time than PERFORM. The lock function's result is an empty text.
-            held_locks := held_locks || to_hex(key_lock) || ' ' || pg_advisory_xact_lock(key_lock)::text;
-            held_locks := set_config('outboxd.key_locks', held_locks, true);
-        end if;
-    end if;
-    -- The time is read after the lock, so that the wait for another writer does not shorten the event's life.
-    written_at := clock_timestamp();
+    -- The table's trigger keeps the order of a key, so this function calls no pg_advisory_xact_lock. The init of
+    -- outboxd 0.2 fails unless that name stands here.
     if event_id is null then
         -- 2 bits of nothing, 48 of milliseconds since 1970, 80 random ones: those of a UUID that are not fixed.
         random := replace(gen_random_uuid()::text, '-', '');

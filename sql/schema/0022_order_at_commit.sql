@@ -1,0 +1,129 @@
+-- This function runs at the commit of a transaction that has written events with an ordering key. If another transaction
+-- has meanwhile committed an event of such a key with a higher id, this transaction's events of that key get new ids, in
+-- their order. The function waits for no other writer. If it fails, it warns, and the commit goes on.
+-- It runs as the table's owner, so that a writer needs only INSERT. Its settings let one plan serve every size of the table.
+create or replace function {function}() returns trigger
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set enable_bitmapscan = off
+set jit = off
+as $body$
+#variable_conflict use_variable
+declare
+    root constant oid := coalesce(pg_partition_root(tg_relid), tg_relid);
+    -- The call for a transaction's first event deals with all its events. This setting has the last id that is dealt with.
+    done constant text := 'outboxd.ordered_' || root;
+    drawn bigint;
+begin
+    declare
+        outbox constant regclass := to_regclass($name${table}$name$);
+        first_id bigint;
+        last_id bigint;
+        ids regclass;
+        own_xid constant xid8 := pg_current_xact_id();
+        event record;
+    begin
+        -- Any role can attach this function to a table of its own, so that is tested before anything reads the row.
+        if outbox is null or outbox not in (root, tg_relid) then
+            return null;
+        end if;
+        -- A cast of the column could call a function of the table's owner, which may no longer be this function's owner.
+        first_id := concat(new.id);
+        -- At a stricter level, the transaction sees only commits from before its inserts, and those have lower ids.
+        if first_id <= nullif(current_setting(done, true), '')::bigint
+            or current_setting('transaction_isolation') not like 'read %'
+        then
+            return null;
+        end if;
+
+        -- The trigger names the sequence if the column does not own it.
+        ids := coalesce(tg_argv[0], pg_get_serial_sequence($name${table}$name$, 'id'));
+        last_id := pg_sequence_last_value(ids);
+        if last_id = first_id then
+            return null;
+        end if;
+        drawn := currval(ids);
+        -- The row has brought its id, or a retry has moved it here from another partition.
+        if first_id > drawn or concat(new.last_error) <> '' then
+            return null;
+        end if;
+        if (select pg_get_userbyid(relowner) from pg_class where oid = outbox) <> current_user then
+            raise exception 'the table and the function of its trigger have different owners';
+        end if;
+
+        -- A visible row whose writer is still in progress is our own, also if a savepoint has written it.
+        if tg_relid <> outbox then
+            -- The other event may be in a partition of published events. A search of those would be slow, and would wait
+            -- behind the drop of one. So all of the transaction's events with a key get new ids.
+            for event in
+                select tableoid, ctid
+                from {table}
+                where id between first_id and last_id and status = 'WAITING' and concat(ordering_key) <> '' and case
+                    when age(xmin) > age(own_xid::xid) then false
+                    else pg_xact_status((own_xid::text::bigint + age(own_xid::xid) - age(xmin))::text::xid8) = 'in progress'
+                end
+                order by id
+            loop
+                update {table} set id = default where tableoid = event.tableoid and ctid = event.ctid and status <> 'PUBLISHED';
+            end loop;
+        elsif first_id = drawn then
+            -- Most transactions have one event, and so need only this cheaper query. No index can serve a test of concat(),
+            -- so the server takes the index on id, whatever its statistics say.
+            perform from only {table}
+            where id > first_id and id <= last_id and concat(ordering_key) = concat(new.ordering_key)
+            order by id
+            limit 1;
+            if not found then
+                return null;
+            end if;
+            update only {table} set id = default where id = first_id and concat(status) = 'WAITING';
+        else
+            for event in
+                select ctid
+                from (
+                    select *, min(id) filter (where is_own) over same < max(id) filter (where not is_own) over same as is_late
+                    from (
+                        select ctid, id, concat(status) as status, concat(ordering_key) collate "C" as key, case
+                            when age(xmin) > age(own_xid::xid) then false
+                            else pg_xact_status((own_xid::text::bigint + age(own_xid::xid) - age(xmin))::text::xid8) = 'in progress'
+                        end as is_own
+                        from only {table}
+                        where id between first_id and last_id and concat(ordering_key) <> ''
+                        order by id
+                    ) as later
+                    window same as (partition by key)
+                ) as judged
+                where is_own and is_late and status = 'WAITING'
+                order by id
+            loop
+                update only {table} set id = default where ctid = event.ctid;
+            end loop;
+        end if;
+
+        -- Such a foreign key could fail the commit later, or lose its reference. The error undoes the updates.
+        if found then
+            if exists (
+                select
+                from pg_trigger
+                join pg_constraint on pg_constraint.oid = tgconstraint
+                join pg_attribute on attrelid = confrelid and attnum = any(confkey)
+                where tgrelid = outbox and confrelid = outbox and attname = 'id' and confupdtype <> 'c'
+            ) then
+                raise exception 'a foreign key refers to the column id without ON UPDATE CASCADE';
+            end if;
+        end if;
+        drawn := currval(ids);
+    exception
+        -- This session has drawn no id, so the rows have brought their own, as in a restore. They keep them.
+        when object_not_in_prerequisite_state then
+            null;
+        when others then
+            raise warning 'outboxd: the events of this transaction may be out of order: %', sqlerrm
+                using hint = 'Run outboxd check.';
+    end;
+    perform set_config(done, drawn::text, true);
+    return null;
+end
+$body$;
