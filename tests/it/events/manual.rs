@@ -67,26 +67,73 @@ fn the_printed_route_wraps_the_payload_as_the_page_says() {
     assert_eq!(message.headers["version"], AmqpValue::LongLongInt(2));
 }
 
-#[test]
-fn at_repeatable_read_the_printed_transaction_fails_after_waiting_for_its_key_and_succeeds_when_repeated() {
-    let mut world = World::new();
-    world.sql("create table orders (id int, status text); insert into orders values (7, 'created')");
-    let printed = manual::block(ORDERING, "sql");
-    let mut second = world.database.connect();
-    second.batch_execute("set default_transaction_isolation = 'repeatable read'").unwrap();
+const ORDERS: &str = "create table orders (id int, status text)";
 
+/// Returns the key, type and payload of each event, in the order of the row ids.
+fn events(world: &mut World) -> Vec<String> {
+    let sql = "select concat_ws(' ', ordering_key, event_type, payload) from event_outbox order by id";
+    world.client.query(sql, &[]).unwrap().iter().map(|row| row.get(0)).collect()
+}
+
+/// Leaves the printed transaction open until a second one, at this isolation level, waits for it. Returns the second's
+/// result.
+fn run_twice_at_once(world: &mut World, printed: &str, level: &str) -> Result<(), postgres::Error> {
+    let mut second = world.database.connect();
+    second.batch_execute(&format!("set default_transaction_isolation = '{level}'")).unwrap();
     world.sql(&printed.replace("commit;", ""));
-    let error = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let waiting = scope.spawn(|| second.batch_execute(printed));
-        let sql = "select from pg_locks where locktype = 'advisory' and not granted and pg_backend_pid() = any(pg_blocking_pids(pid))";
-        wait_until("the second writer waits for the key", DEADLINE, || {
+        let sql = "select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))";
+        wait_until("the second writer waits for the first", DEADLINE, || {
             world.client.query(sql, &[]).unwrap().pop()
         });
         world.sql("commit");
-        waiting.join().unwrap().unwrap_err()
-    });
-    assert_eq!(error.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
+        waiting.join().unwrap()
+    })
+}
 
-    second.batch_execute(&format!("rollback; {printed}")).unwrap();
+#[test]
+fn the_printed_transaction_with_a_key_appends_only_after_the_earlier_change_has_committed() {
+    let mut world = World::new();
+    world.sql(ORDERS);
+    world.sql("insert into orders values (7, 'created')");
+    let printed = manual::blocks_under(ORDERING, "Give the events a key")[0];
+    run_twice_at_once(&mut world, printed, "read committed").unwrap();
+    assert_eq!(events(&mut world), [r#"order-7 order.paid {"order": 7}"#; 2]);
+}
+
+#[test]
+fn the_printed_writers_that_share_only_a_key_commit_in_turn() {
+    let mut world = World::new();
+    let printed = manual::blocks_under(ORDERING, "Let the writers of a key commit in turn")[0];
+    run_twice_at_once(&mut world, printed, "read committed").unwrap();
     assert_eq!(world.count("WAITING"), 2);
+}
+
+/// The reference says this of `outbox_lock_keys`.
+#[test]
+fn at_repeatable_read_a_writer_that_has_waited_for_its_key_cannot_update_the_same_row() {
+    let mut world = World::new();
+    world.sql(ORDERS);
+    world.sql("insert into orders values (7, 'created')");
+    let printed = manual::blocks_under(ORDERING, "Let the writers of a key commit in turn")[0];
+    let updating = printed.replace("commit;", "update orders set status = 'paid'; commit;");
+    let error = run_twice_at_once(&mut world, &updating, "repeatable read").unwrap_err();
+    assert_eq!(error.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
+}
+
+#[test]
+fn the_printed_triggers_append_an_event_for_each_new_order_and_each_new_status() {
+    let mut world = World::new();
+    world.sql(ORDERS);
+    world.sql(manual::blocks_under(EVENTS, "Append from a trigger")[0]);
+    world.sql("insert into orders values (7, 'created'), (8, 'paid')");
+    world.sql("update orders set status = 'paid'");
+    world.sql("begin; update orders set status = 'shipped'; rollback");
+    let expected = [
+        r#"order-7 order.created {"order": 7}"#,
+        r#"order-8 order.paid {"order": 8}"#,
+        r#"order-7 order.paid {"order": 7}"#,
+    ];
+    assert_eq!(events(&mut world), expected);
 }
