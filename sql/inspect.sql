@@ -136,6 +136,8 @@ where not tgisinternal
             select from relation as any_level where regexp_split_to_array(pg_get_partkeydef(any_level.oid), '[ (),]') && $written
         )
     )
+    -- The condition of our own trigger leaves out the rows that the relay moves.
+    and not exists (select from pg_proc where pg_proc.oid = tgfoid and {is_orderer})
     -- On a child table, only row triggers fire. A partition's copies of its parent's triggers are left out.
     and (not is_child or (tgtype & 1 <> 0 and tgparentid = 0))
     and (

@@ -2,6 +2,10 @@
 -- that defeat it. The SQL that `init --print` writes contains the parts, so they follow the rules of functions.sql.
 -- The parts refer to `outbox`, which is the table's oid, and to `orderer`, which is the oid of the trigger's function.
 
+-- part: is_orderer
+-- True if a row of pg_proc is the function of such a trigger, whichever table it was made for.
+strpos(prosrc, 'outboxd.ordered_') > 0
+
 -- part: trigger_argument
 -- Yields the name of the table's sequence, or null if the column owns it, so that the trigger's function can look it up.
 (
@@ -37,7 +41,7 @@ if not {has_order_trigger} then
         from pg_trigger
         join pg_proc on pg_proc.oid = tgfoid
         where tgrelid in (select outbox union select relid from pg_partition_tree(outbox))
-            and tgparentid = 0 and strpos(prosrc, 'outboxd.ordered_') > 0
+            and tgparentid = 0 and {is_orderer}
     loop
         execute concat('drop trigger ', quote_ident(existing.tgname), ' on ', existing.tgrelid);
     end loop;

@@ -116,7 +116,9 @@ fn check_database(
     findings.extend(alerts::of_hidden_rows(&facts, table));
     findings.extend(alerts::of_events(&facts, late_after, settings));
     findings.extend(secrets::unerased(outbox, late_after, false)?);
-    findings.extend(order::errors(outbox)?);
+    for finding in order::errors(outbox)? {
+        findings.push(alerts::pointing_to_check(finding.item, finding, table));
+    }
     for survey in sources::survey(outbox, Counting::Late(late_after))? {
         findings.extend(alerts::of_source(&grouped(&survey.findings), table));
         findings.extend(alerts::of_late_rows(&survey, late_after, table));

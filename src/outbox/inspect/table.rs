@@ -189,7 +189,7 @@ impl Inspector {
                 })
             };
             let values = values![table = quoted_table(&table), written = WRITTEN, filters, deletes];
-            client.rows(sql::inspect::ONLOOKERS, values)?.iter().map(onlooker).collect()
+            client.rows(&sql::with_parts(sql::inspect::ONLOOKERS), values)?.iter().map(onlooker).collect()
         })
     }
 

@@ -223,6 +223,8 @@ struct FunctionChanges {
     required: Vec<String>,
     /// An application can append without these statements, so it runs them only if its role may.
     upgrades: Vec<String>,
+    /// The reason why the trigger and the append functions are left as they are.
+    refusal: Option<Error>,
 }
 
 /// One run of `init`.
@@ -264,7 +266,7 @@ impl Init<'_, '_> {
         if indexes.contains(&Index::Keys) && definition.column("ordering_key").is_some() {
             self.refuse_long_keys()?;
         }
-        let FunctionChanges { required, upgrades } =
+        let FunctionChanges { required, upgrades, refusal } =
             self.function_changes(definition, relation, trigger, database.time_zone.as_deref())?;
         let changes = [self.table_changes(definition, relation)?, required].concat();
 
@@ -295,8 +297,12 @@ impl Init<'_, '_> {
             is_changed |= self.retry_on_lock_timeout(|client| build_index(client, relation, index))?;
         }
         if self.caller == Caller::Command {
-            // This check comes last, because its remedy needs the advanced sequence, and its query needs the indexes.
+            // This check comes late, because its remedy needs the advanced sequence, and its query needs the indexes.
             self.refuse_repeated_ids(definition, relation)?;
+            // A failed restore defeats the trigger too, and the check above has the right remedy for it.
+            if let Some(error) = refusal {
+                return Err(error);
+            }
         } else {
             self.log_what_is_left(definition, relation, database);
         }
@@ -443,13 +449,16 @@ impl Init<'_, '_> {
             with_trigger.push(function::order_trigger(table));
         }
 
-        if is_command {
-            self.refuse_obstacle(trigger, definition)?;
+        if is_command || !with_trigger.is_empty() {
+            changes.refusal = self.refuse_obstacle(trigger, definition).err();
         }
-        if is_command || lacks_append {
-            changes.required.extend(with_trigger);
-        } else if !with_trigger.is_empty() && self.refuse_obstacle(trigger, definition).is_ok() {
-            changes.upgrades.push(with_trigger.join("\n"));
+        match (self.caller, &changes.refusal) {
+            // An application cannot append at all without its function.
+            (Caller::Application, _) if lacks_append => changes.required.extend(with_trigger),
+            (_, Some(_)) => {}
+            (Caller::Command, None) => changes.required.extend(with_trigger),
+            (Caller::Application, None) if with_trigger.is_empty() => {}
+            (Caller::Application, None) => changes.upgrades.push(with_trigger.join("\n")),
         }
         if relation.lacks_guard {
             let statements = if is_command { &mut changes.required } else { &mut changes.upgrades };
