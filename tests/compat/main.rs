@@ -36,7 +36,7 @@ fn write_until(client: &mut Client, queue: &str, is_done: &AtomicBool) -> i64 {
     let mut count = 0;
     while !is_done.load(Ordering::Relaxed) {
         count += 1;
-        let sql = "select outbox_append_ordered($1, $2::int8::text, ($2 % 10)::text)";
+        let sql = "select outbox_append($1, $2::int8::text, ($2 % 10)::text)";
         client.execute(sql, &[&queue, &count]).unwrap();
     }
     count
@@ -97,17 +97,18 @@ fn the_last_relay_works_on_an_original_table_after_todays_init() {
 
 /// This is the way back of `CHANGELOG.md`, and the way forward again.
 #[test]
-fn the_last_init_puts_its_function_back_and_todays_init_upgrades_it_again() {
+fn the_last_init_and_check_accept_todays_function_and_trigger_and_leave_them() {
     let today = Scene::empty().after_init();
     let queue = today.world.queue();
     let first = today.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
     let old = Scene { relay: last_relay(), ..today }.after_init();
     let reader = format!("{}?options=-crole%3Dpg_read_all_data", old.world.database.url);
     old.run(&["init", "--database-url", &reader], 0);
+    old.run(&["check"], 0);
     let second = old.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
     old.run(&["once", "--min-age", "0s"], 0);
     assert_eq!(old.world.arrivals(&queue), [first.trim_end(), second.trim_end()]);
-    assert_eq!(old.world.outboxd(&["init"]).stdout, "table event_outbox has what it lacked\n");
+    assert_eq!(old.world.outboxd(&["init"]).stdout, "table event_outbox is complete already\n");
 }
 
 /// These runs show that the recorded messages, dry runs, event ids, reasons and lower bounds are those of the release.

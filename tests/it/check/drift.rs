@@ -98,7 +98,7 @@ mod slow {
         for (sql, item, expected, words) in [
             ("grant insert on event_outbox to public", "grants", "warning", "public"),
             ("grant select (payload) on event_outbox to web_anon", "grants", "error", "open to web_anon:"),
-            ("alter sequence event_outbox_id_seq cache 20", "sequence", "warning", "cache of 20"),
+            ("alter sequence event_outbox_id_seq cache 20", "order", "warning", "cache of 20"),
         ] {
             world.sql(sql);
             let (state, text, fix) = Told::of(&world, &[])

@@ -1,7 +1,7 @@
 //! Events from their append to their message: what is due, in which order, and what arrives. The manual's pages are
 //! `docs/events.md`, `docs/ordering.md` and `docs/scheduling.md`.
 
-mod append;
+pub mod append;
 mod blank;
 mod clocks;
 mod consumers;

@@ -108,14 +108,14 @@ impl Scene<'_> {
         let counts =
             ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"].map(|it| counts[it].as_u64());
         assert_eq!(counts, [7, 3, 1, 1, 1, 1].map(Some));
-        // One event type has no queue, which is intended. Before `init`, the append function does not lock its key.
+        // One event type has no queue, which is intended. Before `init`, nothing keeps the order in the first formats.
         let check = self.json(&["check"], 78);
         let findings = check["findings"].as_array().unwrap().iter();
         let errors: Vec<&Value> =
             findings.filter(|it| it["state"] == "error").map(|it| &it["item"]).collect();
         let sql = "select prosrc not like '%advisory%' from pg_proc where proname = 'outbox_append'";
         let needs_init: bool = self.world.client.query_one(sql, &[]).unwrap().get(0);
-        assert_eq!(errors, if needs_init { &["append", "route"][..] } else { &["route"] }, "{check:#}");
+        assert_eq!(errors, if needs_init { &["order", "route"][..] } else { &["route"] }, "{check:#}");
 
         // The exit code is 75 because the retried event is unroutable again.
         assert_eq!(self.json(&["once"], 75)["published"], LEAVE.len());

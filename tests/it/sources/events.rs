@@ -226,3 +226,18 @@ fn a_dry_run_shows_the_newest_row_as_a_sample_only_while_none_is_pending() {
     app.sql("insert into app (body) values ('pending')");
     assert!(!app.once(&messages, 0).stdout.contains("sample"));
 }
+
+#[test]
+fn a_move_does_not_run_the_trigger_that_orders_events() {
+    let mut app = App::new(&[]);
+    app.sql(
+        "create table calls ();
+        create or replace function outbox_order_at_commit() returns trigger language plpgsql
+            as 'begin insert into calls default values; return null; end';
+        insert into app (key, body) values ('k', 'a'), ('k', 'b')",
+    );
+    app.once(&[], 0);
+    assert_eq!((app.bodies().len(), app.number("select count(*) from calls")), (2, 0));
+    app.sql("select outbox_append('t', '{}', 'k')");
+    assert_eq!(app.number("select count(*) from calls"), 1);
+}

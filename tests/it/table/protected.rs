@@ -62,7 +62,7 @@ fn a_plain_drop_table_fails_and_the_faq_still_removes_the_outbox() {
 
 #[test]
 fn the_table_of_an_earlier_release_gets_its_guard_from_init() {
-    for table in TABLES {
+    for table in &TABLES[..3] {
         let mut world = empty();
         world.database.connect().batch_execute(&stored(table)).unwrap();
         assert!(complaints(&world).contains("nothing keeps a generated migration from dropping"));

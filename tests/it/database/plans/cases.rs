@@ -131,8 +131,10 @@ impl Case {
         if self.statistics == Statistics::None {
             sql(&history());
         }
+        // With partitions, the commit would give new ids to the events with a key.
         sql(&format!(
-            "insert into event_outbox (
+            "set local outboxd.keep_ids = 'on';
+            insert into event_outbox (
                 event_id, event_type, payload, status, fail_count, ordering_key, created_at, available_at, expired_at
             )
             select
@@ -198,7 +200,8 @@ fn days_of(parent: &str) -> String {
 /// partition for unpublished events.
 fn history() -> String {
     format!(
-        "insert into event_outbox (
+        "set local outboxd.keep_ids = 'on';
+        insert into event_outbox (
             event_id, event_type, payload, status, published_at, fail_count, ordering_key, created_at, expired_at
         )
         select

@@ -10,7 +10,7 @@ mod sql;
 mod sqlstate;
 mod transactions;
 mod unsendable;
-mod upgrade;
+pub mod upgrade;
 
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,4 @@
-//! Every way to append locks the ordering key, so the ids of one key are in commit order.
+//! The writers that lock an ordering key commit in turn. No other append takes a lock.
 
 use std::thread;
 
@@ -29,7 +29,7 @@ const LOCK_FIRST: Way = |tx, kind, key| {
 };
 
 fn keyed(key: &str) -> NewEvent {
-    NewEvent::new("t").ordering_key(key)
+    NewEvent::new("t").ordering_key(key).ordered()
 }
 
 fn advisory_locks(tx: &mut Transaction<'_>) -> i64 {
@@ -43,13 +43,13 @@ fn wait_for_a_blocked_writer(client: &mut Client) {
 }
 
 #[test]
-fn a_second_append_to_a_key_waits_until_the_first_has_committed() {
+fn a_second_ordered_append_to_a_key_waits_until_the_first_has_committed() {
     let mut world = World::new();
     let queue = world.queue();
     let (mut one, mut other) = (world.database.connect(), world.database.connect());
     let mut commits = Vec::new();
     for (first, second) in
-        [(SQL, SQL), (RUST, SQL_ORDERED), (SQL, RUST), (LOCK_FIRST, SQL), (RUST_ORDERED, LOCK_FIRST)]
+        [(SQL_ORDERED, RUST_ORDERED), (LOCK_FIRST, SQL_ORDERED), (RUST_ORDERED, LOCK_FIRST)]
     {
         thread::scope(|scope| {
             let mut tx = one.transaction().unwrap();
@@ -71,7 +71,7 @@ fn a_second_append_to_a_key_waits_until_the_first_has_committed() {
 }
 
 #[test]
-fn an_append_blocks_only_appends_to_the_same_key_and_table() {
+fn a_lock_blocks_only_ordered_appends_to_the_same_key_and_table() {
     let mut world = World::new();
     let table = r#""it's $name$".event_outbox"#;
     assert_eq!(world.outboxd(&["init", "--table", table]).code, Some(0));
@@ -80,24 +80,25 @@ fn an_append_blocks_only_appends_to_the_same_key_and_table() {
         outbox_lock_keys(array[null]), outbox_lock_keys(null)";
     let mut holder = world.database.connect();
     let mut held = holder.transaction().unwrap();
-    SQL(&mut held, "t", "k");
-    RUST(&mut held, "t", "");
+    SQL_ORDERED(&mut held, "t", "k");
     held.batch_execute(keyless).unwrap();
 
     world.sql("set lock_timeout = '100ms'");
     let mut tx = world.client.transaction().unwrap();
     tx.batch_execute(keyless).unwrap();
-    append_all(&mut tx, &[keyed("K"), keyed(""), NewEvent::new("t").ordered()]).unwrap();
+    SQL(&mut tx, "t", "k");
+    RUST(&mut tx, "t", "k");
+    append_all(&mut tx, &[keyed("K"), NewEvent::new("t").ordered()]).unwrap();
     Writer::new(TableName::parse(table).unwrap()).append(&mut tx, &keyed("k")).unwrap();
     let qualified = Writer::new(TableName::parse("public.event_outbox").unwrap());
     let refused = qualified.append(&mut tx, &keyed("k")).unwrap_err();
     assert!(refused.to_string().contains("55P03"), "{refused}");
     drop((tx, held));
-    RUST(&mut world.client.transaction().unwrap(), "t", "k");
+    RUST_ORDERED(&mut world.client.transaction().unwrap(), "t", "k");
 }
 
 #[test]
-fn appends_in_opposite_key_order_deadlock_only_if_made_in_separate_calls() {
+fn ordered_appends_in_opposite_key_order_deadlock_only_if_made_in_separate_calls() {
     let mut world = World::new();
     let (mut one, mut other) = (world.database.connect(), world.database.connect());
     one.batch_execute("set deadlock_timeout = '10ms'").unwrap();
@@ -114,78 +115,39 @@ fn appends_in_opposite_key_order_deadlock_only_if_made_in_separate_calls() {
     a_then_b_beside(|tx| drop(append_all(tx, &["b", "a"].map(keyed)).unwrap())).unwrap();
     a_then_b_beside(|tx| tx.batch_execute("select outbox_lock_keys(array['b', 'a'])").unwrap()).unwrap();
     a_then_b_beside(|tx| lock_keys(tx, &["b", "a"]).unwrap()).unwrap();
-    let refused = a_then_b_beside(|tx| drop(["b", "a"].map(|key| SQL(tx, "t", key)))).unwrap_err();
+    let refused = a_then_b_beside(|tx| drop(["b", "a"].map(|key| SQL_ORDERED(tx, "t", key)))).unwrap_err();
     assert_eq!((refused.kind(), refused.sqlstate()), (Kind::Conflict, Some("40P01")), "{refused}");
     assert!(refused.is_transient());
     assert!(refused.to_string().contains("one call of lock_keys, before it changes"), "{refused}");
 }
 
 #[test]
-fn a_transaction_locks_its_first_hundred_distinct_keys_unless_it_asks_for_more() {
+fn only_an_ordered_append_takes_a_lock() {
     let mut world = World::new();
-    let keys: Vec<String> = (0..300).map(|n| format!("key-{n}")).collect();
-    for (way, expected) in
-        [(SQL, 100..=105), (RUST, 100..=105), (SQL_ORDERED, 300..=300), (RUST_ORDERED, 300..=300)]
-    {
+    for (way, expected) in [(SQL, 0), (RUST, 0), (SQL_ORDERED, 150), (RUST_ORDERED, 150)] {
         let mut tx = world.client.transaction().unwrap();
-        // A key that comes again and again uses up only one of the locks.
-        for key in ["key-0"; 120].into_iter().chain(keys.iter().map(String::as_str)) {
-            way(&mut tx, "t", key);
+        for number in 0..150 {
+            way(&mut tx, "t", &format!("key-{number}"));
         }
-        let locks = advisory_locks(&mut tx);
-        assert!(expected.contains(&locks), "{locks}");
-    }
-
-    let mut tx = world.client.transaction().unwrap();
-    for some in keys.chunks(150) {
-        append_all(&mut tx, &Vec::from_iter(some.iter().map(|key| keyed(key)))).unwrap();
-    }
-    assert_eq!(advisory_locks(&mut tx), 110);
-}
-
-#[test]
-fn a_key_is_locked_again_after_a_rollback_to_a_savepoint_and_in_the_next_transaction() {
-    let mut world = World::new();
-    // A function with a setting of its own must not undo the transaction's list of locks when it returns.
-    world.sql("alter function outbox_append set search_path = public");
-    for way in [SQL, RUST, SQL] {
-        let mut tx = world.client.transaction().unwrap();
-        let mut undone = tx.transaction().unwrap();
-        way(&mut undone, "t", "k");
-        undone.rollback().unwrap();
-        assert_eq!(advisory_locks(&mut tx), 0);
-        way(&mut tx, "t", "k");
-        assert_eq!(advisory_locks(&mut tx), 1);
-        (0..200).for_each(|n| drop(way(&mut tx, "t", &n.to_string())));
-        assert!(advisory_locks(&mut tx) < 110);
-        tx.commit().unwrap();
+        assert_eq!(advisory_locks(&mut tx), expected);
     }
 }
 
 #[test]
-fn enqueue_and_the_function_for_bytes_wait_for_the_key_and_keep_the_life_of_their_event() {
+fn enqueue_waits_for_a_locked_key_only_if_it_is_ordered() {
     let mut world = World::new();
-    world.sql("alter table event_outbox alter payload type bytea using null");
-    assert_eq!(world.outboxd(&["init"]).code, Some(0));
     let (url, mut holder) = (world.database.url.clone(), world.database.connect());
-    let mut other = world.database.connect();
-    let mut enqueue =
-        || drop(outboxd_on(&url, &["enqueue", "t", "--ordering-key", "k", "--expires-in", "1h"]));
-    let mut bytes =
-        || other.batch_execute("select outbox_append_bytes('t', '', 'k', expires_in => '1h')").unwrap();
-    for write in [&mut enqueue as &mut (dyn FnMut() + Send), &mut bytes] {
-        let mut held = holder.transaction().unwrap();
-        lock_keys(&mut held, &["k"]).unwrap();
-        thread::scope(|scope| {
-            scope.spawn(write);
-            wait_for_a_blocked_writer(&mut world.client);
-            world.sql("delete from event_outbox; create table released as select clock_timestamp() as at");
-            held.commit().unwrap();
-        });
-        let sql = "select expired_at > at + interval '1h' from event_outbox, released";
-        assert!(world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0));
-        world.sql("drop table released");
-    }
+    let enqueue =
+        |flags: &[&str]| outboxd_on(&url, &[&["enqueue", "t", "--ordering-key", "k"], flags].concat()).code;
+    let mut held = holder.transaction().unwrap();
+    lock_keys(&mut held, &["k"]).unwrap();
+    assert_eq!(enqueue(&[]), Some(0));
+    thread::scope(|scope| {
+        scope.spawn(|| enqueue(&["--ordered"]));
+        wait_for_a_blocked_writer(&mut world.client);
+        held.commit().unwrap();
+    });
+    assert_eq!(world.count("WAITING"), 2);
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! `init` and its printed SQL bring the functions of every earlier format up to date, and overwrite nothing of the
 //! user's.
 
+use outboxd::Settings;
 use outboxd::outbox::init_with;
-use outboxd::{NewEvent, Settings, append};
 
 use super::init::{definition, printed};
 use crate::harness::{Servers, describe};
@@ -10,16 +10,14 @@ use crate::released::releases::{TABLES, stored};
 use crate::table::shapes::{complaints, init};
 use crate::world::{World, outboxd_on};
 
-const LOCK: &str = "pg_advisory_xact_lock";
-
 /// Brings the functions up to date, and returns the error if that is refused.
-type Way = fn(&mut World) -> Result<(), String>;
+pub type Way = fn(&mut World) -> Result<(), String>;
 
-const COMMAND: Way = |world| {
+pub const COMMAND: Way = |world| {
     let output = world.outboxd(&["init"]);
     if output.code == Some(0) { Ok(()) } else { Err(output.stderr) }
 };
-const PRINTED: Way =
+pub const PRINTED: Way =
     |world| world.client.batch_execute(&printed("event_outbox")).map_err(|error| describe(&error));
 
 /// Returns the table and the functions of a stored format, without rows.
@@ -30,8 +28,19 @@ fn restored(table: &str) -> World {
     world
 }
 
-fn last_format() -> World {
+pub fn last_format() -> World {
     restored(TABLES.last().unwrap())
+}
+
+/// Returns true if the append function locks an event's key.
+pub fn locks(world: &mut World) -> bool {
+    definition(&mut world.client).contains("pg_advisory_xact_lock(")
+}
+
+/// Returns true if the database has exactly one trigger that orders events.
+pub fn has_trigger(world: &mut World) -> bool {
+    let sql = "select count(*) = 1 from pg_trigger where tgname like '%order_at_commit'";
+    world.client.query_one(sql, &[]).unwrap().get(0)
 }
 
 fn add_tenant_header(world: &mut World) {
@@ -46,7 +55,7 @@ fn attributes(world: &mut World) -> String {
 }
 
 #[test]
-fn the_function_of_each_format_gets_the_lock_and_keeps_its_owner_grants_and_settings() {
+fn the_function_of_each_format_is_updated_with_the_trigger_and_keeps_its_owner_grants_and_settings() {
     for table in TABLES {
         for upgrade in [COMMAND, PRINTED] {
             let mut world = restored(table);
@@ -60,7 +69,7 @@ fn the_function_of_each_format_gets_the_lock_and_keeps_its_owner_grants_and_sett
             let before = attributes(&mut world);
 
             upgrade(&mut world).unwrap();
-            assert!(definition(&mut world.client).contains(LOCK), "{table}");
+            assert!(has_trigger(&mut world) && !locks(&mut world), "{table}");
             assert_eq!(attributes(&mut world), before);
             assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
             world.sql("set role pg_read_all_data; select outbox_append_ordered('t', '{}', 'k')");
@@ -76,24 +85,32 @@ fn a_function_that_a_migration_tool_has_only_reformatted_is_upgraded() {
         let lines = original.lines().map(str::trim).filter(|line| !line.starts_with("--"));
         world.sql(&Vec::from_iter(lines).join("\r\n\t"));
         upgrade(&mut world).unwrap();
-        assert!(definition(&mut world.client).contains(LOCK));
+        assert!(!locks(&mut world));
     }
 }
 
 #[test]
-fn an_edited_function_of_an_earlier_format_is_refused_until_it_is_dropped() {
-    for upgrade in [COMMAND, PRINTED] {
-        let mut world = last_format();
-        add_tenant_header(&mut world);
-        let edited = definition(&mut world.client);
-        let refusal = upgrade(&mut world).unwrap_err();
-        assert!(refusal.contains("outbox_append") && refusal.contains("your edit"), "{refusal}");
-        assert_eq!(definition(&mut world.client), edited);
+fn an_edited_function_that_locks_stays_with_a_warning_until_it_is_dropped() {
+    let mut world = last_format();
+    add_tenant_header(&mut world);
+    let edited = definition(&mut world.client);
+    let refusal = PRINTED(&mut world).unwrap_err();
+    assert!(refusal.contains("outbox_append") && refusal.contains("your edit"), "{refusal}");
+    let said = init(&world, 0);
+    assert!(said.contains("can deadlock") && said.contains("your edit"), "{said}");
+    assert!(definition(&mut world.client) == edited && has_trigger(&mut world));
 
-        world.sql("drop function outbox_append");
-        upgrade(&mut world).unwrap();
-        assert_eq!(complaints(&world), "");
-    }
+    world.sql("drop function outbox_append");
+    init(&world, 0);
+    assert_eq!(complaints(&world), "");
+}
+
+#[test]
+fn the_printed_sql_installs_the_trigger_beside_a_payload_that_is_not_text() {
+    let mut world = last_format();
+    world.sql("alter table event_outbox alter payload type jsonb using payload::jsonb");
+    PRINTED(&mut world).unwrap();
+    assert!(has_trigger(&mut world));
 }
 
 #[test]
@@ -123,21 +140,36 @@ fn the_printed_sql_keeps_an_edited_function_of_the_trigger() {
 }
 
 #[test]
-fn an_application_starts_beside_any_function_with_any_role_and_replaces_none() {
-    let prepared: [fn(&mut World); 2] = [|_| (), add_tenant_header];
+fn an_application_starts_beside_any_function_with_any_role_and_replaces_only_a_released_one() {
     for table in TABLES {
-        for prepare in prepared {
+        for is_edited in [false, true] {
             let mut world = restored(table);
-            prepare(&mut world);
+            if is_edited {
+                add_tenant_header(&mut world);
+            }
             let before = definition(&mut world.client);
             let reader = format!("{}?options=-crole%3Dpg_read_all_data", world.database.url);
-            for url in [&reader, &world.database.url] {
-                init_with(&Settings::builder(url, "amqp://h").build().unwrap()).unwrap();
-            }
-            assert_eq!(definition(&mut world.client), before);
+            init_with(&Settings::builder(&reader, "amqp://h").build().unwrap()).unwrap();
+            assert!(definition(&mut world.client) == before && !has_trigger(&mut world));
+
+            init_with(&world.settings()).unwrap();
+            assert_eq!(definition(&mut world.client) == before, is_edited);
+            assert!(has_trigger(&mut world));
             world.sql("select outbox_lock_keys('{k}')");
         }
     }
+}
+
+#[test]
+fn a_role_that_owns_the_function_but_not_the_table_does_not_take_the_lock_away() {
+    let mut world = last_format();
+    let role = world.create_role("all");
+    let name = &role.name;
+    world.sql(&format!(
+        "grant create on schema public to {name}; alter function outbox_append owner to {name}"
+    ));
+    init_with(&Settings::builder(&role.url, "amqp://h").build().unwrap()).unwrap();
+    assert_eq!((locks(&mut world), has_trigger(&mut world)), (true, false));
 }
 
 #[test]
@@ -149,28 +181,22 @@ fn the_command_fails_for_a_role_that_cannot_upgrade_the_function() {
 }
 
 #[test]
-fn the_library_locks_its_key_beside_the_function_of_the_first_release() {
-    let mut world = restored(TABLES[0]);
-    let mut tx = world.client.transaction().unwrap();
-    append(&mut tx, &NewEvent::new("t").ordering_key("k")).unwrap();
-    tx.query_one("select from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()", &[]).unwrap();
-}
-
-#[test]
-fn check_fails_beside_an_old_function_only_if_events_have_keys() {
-    let mut world = last_format();
-    let about_append = |world: &World| {
-        complaints(world).lines().find(|line| line.contains(" append ")).unwrap_or_default().to_owned()
+fn check_fails_without_the_trigger_only_if_events_have_keys_that_no_function_locks() {
+    let about_order = |world: &World| {
+        complaints(world).lines().find(|line| line.contains(" order table")).unwrap_or_default().to_owned()
     };
-    world.sql("select outbox_append('t', '{}')");
-    assert!(about_append(&world).starts_with("warning"));
-    for status in ["WAITING", "PUBLISHED"] {
-        world.sql(&format!(
-            "select outbox_append('t', '{{}}', 'k'); update event_outbox set status = '{status}'"
-        ));
-        let said = about_append(&world);
-        assert!(said.starts_with("error") && said.ends_with("run: outboxd init"), "{said}");
+    for (table, with_keys) in [(TABLES[2], "error"), (TABLES[3], "warning")] {
+        let mut world = restored(table);
+        world.sql("select outbox_append('t', '{}')");
+        assert!(about_order(&world).starts_with("warning"));
+        for status in ["WAITING", "PUBLISHED"] {
+            world.sql(&format!(
+                "select outbox_append('t', '{{}}', 'k'); update event_outbox set status = '{status}'"
+            ));
+            let said = about_order(&world);
+            assert!(said.starts_with(with_keys) && said.ends_with("run: outboxd init"), "{said}");
+        }
+        init(&world, 0);
+        assert_eq!(about_order(&world), "");
     }
-    init(&world, 0);
-    assert_eq!(about_append(&world), "");
 }

@@ -5,6 +5,7 @@ pub mod oracle;
 mod chains;
 mod channel_errors;
 mod claims;
+mod commits;
 mod faults;
 mod heads;
 mod relays;

@@ -91,12 +91,12 @@ fn commands_do_not_change_another_row_with_the_same_id() {
 fn rows_with_a_null_id_are_reported_and_do_not_stop_other_rows() {
     let (mut world, queue) = world_with("drop id, add id bigint");
     write(&mut world, "event_outbox", &queue, "(null, 'a', 'WAITING', 'k'), (1, 'b', 'WAITING', 'k')");
-    for said in [init(&world, 0), complaints(&world)] {
-        assert!(
-            said.contains("get a null id") && said.contains("with a null id are not sent (1 found)"),
-            "{said}"
-        );
-    }
+    assert!(init(&world, 78).contains("cannot keep the order"));
+    let said = complaints(&world);
+    assert!(
+        said.contains("get a null id") && said.contains("with a null id are not sent (1 found)"),
+        "{said}"
+    );
     assert!(world.once(&[], 0).stderr.contains("with a null id are not sent (1 found)"));
     assert_eq!(world.arrivals(&queue), ["b"]);
 }

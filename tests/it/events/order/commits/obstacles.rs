@@ -1,0 +1,191 @@
+//! A set-up that defeats the trigger loses no transaction, and does not go unnoticed.
+
+use serde_json::Value;
+
+use super::{append, own_table, plain_race, race, shop};
+use crate::events::append::upgrade::{COMMAND, PRINTED, has_trigger, last_format, locks};
+use crate::table::partitioned::layout;
+use crate::table::shapes::{complaints, init};
+use crate::world::World;
+
+const FOREIGN_KEY: &str = "create table invoices (event bigint references event_outbox on delete cascade)";
+
+/// Returns the line of `check` about the order, or an empty text.
+fn about_order(world: &World) -> String {
+    let said = complaints(world);
+    Vec::from_iter(said.lines().filter(|line| line.split(' ').nth(1) == Some("order"))).join("\n")
+}
+
+fn is_alert_raised(world: &World) -> bool {
+    let document: Value = serde_json::from_str(&world.outboxd(&["alerts", "--json"]).stdout).unwrap();
+    document["alerts"].as_array().unwrap().iter().any(|alert| alert["item"] == "order")
+}
+
+/// Expects `change` to be a warning until an event has a key, and then an error and an alert, which the remedy ends.
+#[track_caller]
+fn assert_reported_and_mended(mut world: World, change: &str) {
+    world.sql(change);
+    assert!(about_order(&world).starts_with("warning"), "{change}");
+    assert!(!is_alert_raised(&world), "{change}");
+
+    world.sql(&append("first", "other"));
+    let said = about_order(&world);
+    assert!(said.starts_with("error") && is_alert_raised(&world), "{change}: {said}");
+    match said.rsplit_once(": ").unwrap().1 {
+        "outboxd init" => drop(init(&world, 0)),
+        statement => {
+            assert!(init(&world, 78).contains(statement), "{change}");
+            world.sql(statement);
+        }
+    }
+    assert_eq!((about_order(&world), is_alert_raised(&world)), (String::new(), false), "{change}");
+    assert_eq!(plain_race(&mut world), "a b", "{change}");
+}
+
+#[test]
+fn a_foreign_key_to_the_id_fails_check_until_it_cascades() {
+    assert_reported_and_mended(shop(""), FOREIGN_KEY);
+}
+
+#[test]
+fn a_missing_trigger_fails_check_until_init_has_run() {
+    assert_reported_and_mended(shop(""), "drop function outbox_order_at_commit cascade");
+}
+
+#[test]
+fn a_foreign_key_that_cannot_follow_the_id_loses_neither_the_transaction_nor_its_reference() {
+    for (rule, expected) in [
+        ("", "b a"),
+        ("initially deferred", "b a"),
+        ("on update set null", "b a"),
+        ("on update cascade initially deferred", "a b"),
+    ] {
+        let mut world = shop("");
+        world.sql(&format!("create table invoices (event bigint references event_outbox {rule})"));
+        let slow = append("b", "k") + "insert into invoices select id from event_outbox";
+        assert_eq!(race(&mut world, &slow, &append("a", "k")), expected, "{rule}");
+    }
+}
+
+#[test]
+fn a_trigger_of_the_user_that_rejects_the_new_id_does_not_fail_the_commit() {
+    let mut world = shop("");
+    world.sql(
+        "create function refuse() returns trigger language plpgsql as 'begin raise exception ''no''; end';
+        create trigger refuse before update on event_outbox for each row execute function refuse()",
+    );
+    assert_eq!(plain_race(&mut world), "b a");
+    assert!(complaints(&world).contains("trigger refuse runs at each status update"));
+}
+
+#[test]
+fn the_lock_stays_beside_an_obstacle_only_while_events_have_keys() {
+    for upgrade in [COMMAND, PRINTED] {
+        let mut world = last_format();
+        world.sql(FOREIGN_KEY);
+        world.sql(&(append("a", "k") + super::PUBLISH));
+        let refusal = upgrade(&mut world).unwrap_err();
+        assert!(
+            refusal.contains("REFERENCES event_outbox(id) ON UPDATE CASCADE ON DELETE CASCADE"),
+            "{refusal}"
+        );
+        outboxd::outbox::init_with(&world.settings()).unwrap();
+        assert_eq!((locks(&mut world), has_trigger(&mut world)), (true, false));
+
+        world.sql("update event_outbox set ordering_key = ''");
+        upgrade(&mut world).unwrap();
+        assert_eq!((locks(&mut world), has_trigger(&mut world)), (false, true));
+    }
+}
+
+/// These tests run many commands.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn each_other_obstacle_fails_check_until_its_remedy_has_run() {
+        let serial = own_table("serial primary key");
+        let unowned =
+            "create sequence ids;".to_owned() + &own_table("int primary key default nextval('ids')");
+        for (table, change) in [
+            ("", "alter table event_outbox alter id set cache 20"),
+            ("", "alter table event_outbox disable trigger user"),
+            (layout(), "alter table event_outbox_unpublished disable trigger user"),
+            ("", "alter function outbox_order_at_commit security invoker"),
+            ("", "alter function outbox_order_at_commit owner to pg_monitor"),
+            ("", "alter table event_outbox owner to pg_monitor"),
+            (&serial, "alter table event_outbox drop constraint event_outbox_pkey"),
+            (&serial, "alter table event_outbox alter id set default nextval('event_outbox_id_seq'::text)"),
+            (&unowned, "alter sequence ids rename to numbers"),
+            (
+                &unowned,
+                "alter table event_outbox owner to pg_monitor; alter function outbox_order_at_commit owner to pg_monitor",
+            ),
+        ] {
+            assert_reported_and_mended(shop(table), change);
+        }
+    }
+
+    #[test]
+    fn a_renamed_or_moved_table_gets_one_new_trigger() {
+        for (change, table) in [
+            ("alter table event_outbox rename to events", "events"),
+            ("create schema app; alter table event_outbox set schema app", "app.event_outbox"),
+            ("alter schema public rename to app", "app.event_outbox"),
+        ] {
+            let mut world = shop("");
+            world.sql(&(append("a", "k") + change));
+            let lacks_trigger = |world: &World| {
+                let alerts = world.outboxd(&["alerts", "--table", table]);
+                alerts.stdout.contains("lacks the trigger")
+            };
+            assert!(lacks_trigger(&world), "{change}");
+            assert_eq!(world.outboxd(&["init", "--table", table]).code, Some(0), "{change}");
+            assert!(!lacks_trigger(&world) && has_trigger(&mut world), "{change}");
+        }
+    }
+
+    #[test]
+    fn a_renamed_sequence_and_a_foreign_key_to_the_event_id_are_no_obstacles() {
+        let mut world = shop("");
+        world.sql(
+            "alter sequence event_outbox_id_seq rename to numbers;
+            create table notes (event text references event_outbox (event_id))",
+        );
+        assert_eq!(plain_race(&mut world), "a b");
+        assert_eq!(about_order(&world), "");
+    }
+
+    #[test]
+    fn ids_without_a_sequence_fail_check_once_events_have_keys() {
+        let mut world = shop(&own_table("bigint primary key"));
+        assert!(about_order(&world).starts_with("warning"));
+        world.sql(
+            "insert into event_outbox (id, event_id, ordering_key, status) values (1, 'a', 'k', 'WAITING')",
+        );
+        let said = about_order(&world);
+        assert!(said.starts_with("error") && said.contains("has no sequence"), "{said}");
+    }
+
+    #[test]
+    fn forced_row_security_keeps_the_lock_although_it_hides_the_keys_from_the_owner() {
+        for upgrade in [COMMAND, PRINTED] {
+            let mut world = last_format();
+            let owner = world.create_role("select");
+            let name = &owner.name;
+            world.sql(&format!(
+                "{} alter table event_outbox owner to {name}, enable row level security, force row level security;
+                alter function outbox_append owner to {name}; alter function outbox_lock_keys owner to {name};
+                alter function outbox_append_ordered owner to {name}; alter function event_outbox_notify owner to {name};
+                create policy tenant on event_outbox using (event_type = 'other'); grant create on schema public to {name};
+                set role {name}",
+                append("a", "k")
+            ));
+            world.database.url = owner.url;
+            let refusal = upgrade(&mut world).unwrap_err();
+            assert!(refusal.contains("no force row level security") && locks(&mut world), "{refusal}");
+            world.sql("alter table event_outbox no force row level security");
+            upgrade(&mut world).unwrap();
+        }
+    }
+}
