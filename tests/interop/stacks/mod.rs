@@ -10,14 +10,16 @@ use crate::harness::{Database, Servers, manual};
 use crate::world::World;
 use project::{PAGE, PAYLOAD, Project};
 
-/// The trigger rejects an update by a transaction that has not locked its key yet.
-const REQUIRE_KEY_LOCK: &str = "
-    create function require_key_lock() returns trigger language plpgsql as $$ begin
-        assert exists (select from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()),
-            'the order is updated before its key is locked';
+/// The trigger rejects an event that reaches the server before its order's update, or whose key is locked.
+const REQUIRE_CHANGE_FIRST: &str = "
+    create function require_change_first() returns trigger language plpgsql as $$ begin
+        assert exists (select from orders where id::text = new.ordering_key and status = 'paid'),
+            'the event is appended before its order is updated';
+        assert not exists (select from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()),
+            'the recipe locks its key';
         return new;
     end $$;
-    create trigger require_key_lock before update on orders for each row execute function require_key_lock()";
+    create trigger require_change_first before insert on {table} for each row execute function require_change_first()";
 
 fn empty_world() -> World {
     World::on(Servers::shared().database(), Servers::shared().amqp_url())
@@ -36,10 +38,10 @@ fn publish(world: &World, table: &str) -> Vec<String> {
 fn write(project: &Project, database: &Database, url: &str, table: &str) {
     let mut client = database.connect();
     client.batch_execute("insert into orders (id, status) values (7, 'new'), (8, 'new')").unwrap();
-    client.batch_execute(REQUIRE_KEY_LOCK).unwrap();
+    client.batch_execute(&REQUIRE_CHANGE_FIRST.replace("{table}", table)).unwrap();
     client.batch_execute("grant select, update on orders to public").unwrap();
     project.run_at("write", url);
-    client.batch_execute("drop function require_key_lock cascade").unwrap();
+    client.batch_execute("drop function require_change_first cascade").unwrap();
 
     let mut column =
         |sql: &str| Vec::from_iter(client.query(sql, &[]).unwrap().iter().map(|row| row.get::<_, String>(0)));

@@ -9,9 +9,9 @@ const RECORD_UPDATES: &str = "
         'begin insert into updates (status) values (new.status); return new; end';
     create trigger record_update after update on orders for each row execute function record_update()";
 
-/// Without the first lock, the writers deadlock. If they also use plain `outbox_append`, the events are out of order.
+/// Half of the writers append before they update, so only the outbox's trigger keeps their events in order.
 #[test]
-fn writers_that_lock_the_key_first_keep_the_order_and_do_not_deadlock() {
+fn writers_keep_the_order_whenever_their_orm_sends_its_update() {
     let (project, mut world) = (sqlalchemy("psycopg"), empty_world());
     project.run("create", &world.database);
     roles::create(&mut world, "event_outbox");

@@ -3,7 +3,7 @@ package main
 import (
 	"database/sql"
 
-	"github.com/lib/pq"
+	_ "github.com/lib/pq"
 )
 
 func pay(tx *sql.Tx, id int, key string, payload []byte) error {

@@ -1,5 +1,4 @@
 begin;
-select outbox_lock_keys(array[:'id']);
 update orders set status = 'paid' where id = :id;
 select outbox_append('order.paid', :'payload', :'id');
 :end;
