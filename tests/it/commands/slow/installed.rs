@@ -295,8 +295,9 @@ fn the_manuals_upgrade_alarm_and_incident_guide_use_the_services_file_although_v
     let mut world = World::new();
     let etc = install(&no_database(), &no_broker());
     // The command begins with the owner's URL, which the environment replaces here.
-    let (_, upgrade) =
-        manual::block(include_str!("../../../../docs/upgrade.md"), "sh").split_once("' ").unwrap();
+    let step =
+        manual::blocks_under(include_str!("../../../../docs/upgrade.md"), "3. Bring the table up to date")[0];
+    let (_, upgrade) = step.split_once("' new/usr/bin/").unwrap();
     program_ends(&etc, 0, &["sh", "-c", upgrade], &world.env());
     world.sql(
         "insert into packaged (event_id, event_type, payload, status) values ('1', 'order.paid', '', 'DEAD')",

@@ -139,25 +139,25 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_upgrade_restarts_the_relays_unless_it_is_from_below_0_2_and_then_prints_the_steps() {
+    fn an_upgrade_restarts_the_relays_unless_it_is_from_below_0_3_and_then_points_to_the_manual() {
         // The script finds a running systemd, and its calls of `systemctl` are only printed.
         let script =
             fs::read_to_string("packaging/debian/postinst").unwrap().replace("/run/systemd/system", "/");
         let script = format!("systemctl() {{ echo \"called $1\"; }}\n{script}");
-        for (previous, restarts, prints_steps) in [
+        for (previous, restarts, points_to_manual) in [
             ("", false, false),
             ("0.1.9", false, true),
             ("0.1.20", false, true),
-            ("0.2.0~rc1", true, false),
-            ("0.2.0", true, false),
+            ("0.2.0", false, true),
+            ("0.3.0~rc1", true, false),
+            ("0.3.0", true, false),
             ("0.10.0", true, false),
         ] {
             let said = succeeds(Command::new("sh").args(["-c", &script, "postinst", "configure", previous]));
             assert!(said.contains("called daemon-reload"), "{said}");
             assert_eq!(said.contains("called try-restart"), restarts, "{previous}: {said}");
-            for step in ["Run: outboxd check", "outboxd check --config /etc/outboxd/NAME.toml"] {
-                assert_eq!(said.contains(step), prints_steps, "{previous}: {said}");
-            }
+            let page = "/usr/share/doc/outboxd/docs/upgrade.md";
+            assert_eq!(said.contains(page), points_to_manual, "{previous}: {said}");
         }
     }
 
