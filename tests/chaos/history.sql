@@ -14,8 +14,10 @@ create table history (
     who        text not null default current_setting('application_name')
 );
 
+-- The order trigger's update fires this function too, and has a search path without our tables.
 create function note() returns trigger
 language plpgsql
+set search_path = public
 as $body$
 declare
     operation text := tg_op;
@@ -44,8 +46,9 @@ $body$;
 
 create trigger note after insert or update or delete on event_outbox for each row execute function note();
 
--- Who writes for a key updates its row first, and so is alone on it until the commit.
-create table chaos_key (key text primary key, n bigint not null default 0);
+-- The application's row for each key. A writer raises its version before or after it appends, and so is alone on the row
+-- until the commit. The key's events have to arrive in the order of these versions.
+create table chaos_key (key text primary key, version bigint not null default 0);
 
 -- An application's own outbox, which the relays have as a source. The history of its events begins with their writer's commit.
 create table chaos_source (

@@ -35,6 +35,8 @@ pub enum Entry {
     Failover(Failover),
     /// What `outboxd audit` said when all was over.
     Audit(Audit),
+    /// The event ids that `outboxd replay` then sent, in the order of their queue.
+    Replayed(Vec<String>),
 }
 
 /// The audit of one consumer.
@@ -69,7 +71,9 @@ pub struct Attempt {
     pub event_id: String,
     pub fate: Fate,
     pub key: Option<String>,
-    /// A number that increases with each event of the same key within a transaction.
+    /// The version to which the transaction raised the row of the event's key, or 0 if it changed no such row.
+    pub version: u64,
+    /// The event's position in its transaction.
     pub n: u64,
     pub event_type: String,
     pub exchange: String,

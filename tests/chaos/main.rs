@@ -41,6 +41,7 @@ mod ledger;
 mod migration;
 mod mutants;
 mod mute;
+mod replay;
 mod run;
 mod setting;
 mod silence;

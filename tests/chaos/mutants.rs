@@ -12,13 +12,15 @@ use crate::faults::Kind::{self, BrokerRoad, DatabaseCloses, RelayFreeze};
 use crate::faults::Trouble::{Refuse, Reset, Slow, Stall, Swallow, SwallowAnswers};
 use crate::run::{self, Plan};
 use crate::setting::Table;
-use crate::writers::NO_KEY_LOCK;
 
 /// The faults for one mutant last at most this many seconds.
 const SECONDS: u64 = 30;
 
 /// The defect that needs `retention = "0s"`.
 const DELETES_UNCONFIRMED: &str = "deletes-unconfirmed";
+
+/// The defect that is in the table, and not in the relay.
+pub const NO_ORDER_TRIGGER: &str = "no-order-trigger";
 
 /// The defect that needs a backlog.
 const RESENDS_ALONE: &str = "resends-alone";
@@ -121,8 +123,8 @@ const MUTANTS: [Mutant; 17] = [
         long_percent: 100,
     },
     Mutant {
-        name: NO_KEY_LOCK,
-        what: "an append does not lock its key",
+        name: NO_ORDER_TRIGGER,
+        what: "the table lacks the trigger that orders a key's events at the commit",
         breaks: &["I6"],
         kinds: &[BrokerRoad(Reset), BrokerRoad(Slow)],
         poison_percent: 6,

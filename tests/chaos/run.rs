@@ -16,10 +16,11 @@ use crate::dice::Dice;
 use crate::faults::{Injector, Kind, clean_up, restore};
 use crate::fleet::Fleet;
 use crate::ledger::{Entry, Ledger, Millis, now};
+use crate::mutants::NO_ORDER_TRIGGER;
 use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS, Table};
 use crate::world::{self, World, lock};
-use crate::writers::{NO_KEY_LOCK, WRITERS, Writer};
-use crate::{migration, mute, silence, takeover};
+use crate::writers::{WRITERS, Writer};
+use crate::{migration, mute, replay, silence, takeover};
 
 /// The run starts with this much time without faults, to measure the relays' normal use of resources.
 const CALM: Duration = Duration::from_secs(6);
@@ -136,6 +137,9 @@ pub fn run(plan: &Plan) -> Verdict {
     fs::create_dir_all(&folder).expect("a folder for the ledger");
     let ledger = Ledger::create(&folder.join("ledger"));
     let world = World::start(folder.clone(), plan.nodes, plan.table);
+    if plan.mutant == Some(NO_ORDER_TRIGGER) {
+        world.drop_order_trigger();
+    }
     let found = OnceLock::new();
     let healed = work(plan, &world, &ledger, &found);
     for (number, node) in lock(&world.nodes).all.iter().enumerate() {
@@ -161,19 +165,9 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         for number in 0..WRITERS {
             let (dice, transactions, end) = (Dice::of(plan.seed, number), &transactions, &end_writing);
             let (pause_ms, poison_percent) = (plan.writer_pause_ms, plan.poison_percent);
-            let (locks_keys, began) = (plan.mutant != Some(NO_KEY_LOCK), Instant::now());
-            let writer = Writer {
-                world,
-                ledger,
-                dice,
-                transactions,
-                end,
-                pause_ms,
-                poison_percent,
-                locks_keys,
-                began,
-                heads: 0,
-            };
+            let began = Instant::now();
+            let writer =
+                Writer { world, ledger, dice, transactions, end, pause_ms, poison_percent, began, heads: 0 };
             writers.push(scope.spawn(move || writer.run()));
         }
         for queue in QUEUES {
@@ -263,6 +257,9 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
             thread::sleep(Duration::from_millis(500));
         }
         ledger.append(&QUEUES.map(|queue| Entry::Audit(world.inbox.audit(&fleet, queue))));
+        if plan.table != Table::Deleting {
+            ledger.append(&[Entry::Replayed(replay::run(world, &fleet))]);
+        }
         healed_at
     })
 }

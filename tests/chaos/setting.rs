@@ -108,10 +108,14 @@ pub const QUEUES: [&str; 5] = [KEPT, DIRECT, BRITTLE, VOLATILE, STALLING];
 /// The number of ordinary keys. It is small, so that writers often use the same key at once.
 pub const KEYS: u64 = 10;
 
-/// How many keys there are whose order is left to the append's lock, and the types of their events.
-pub const UNLOCKED_KEYS: u64 = 2;
+/// How many keys there are whose writers append before they change the key's row, so that only the trigger keeps their order.
+pub const RACING_KEYS: u64 = 3;
+
+/// The types of those keys' events, which say how they were written.
 pub const BY_SQL: &str = "kept.by_sql";
 pub const BY_RUST: &str = "kept.by_rust";
+pub const BY_INSERT: &str = "kept.by_insert";
+pub const RACING_TYPES: [&str; 3] = [BY_SQL, BY_RUST, BY_INSERT];
 
 /// How many keys the source has, and the type of its events.
 pub const SOURCE_KEYS: u64 = 3;

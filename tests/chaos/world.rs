@@ -48,8 +48,8 @@ pub struct Road {
 impl World {
     /// Starts the servers, and makes the table, the exchanges and the queues.
     pub fn start(folder: PathBuf, nodes: usize, table: Table) -> World {
-        // Commits must survive a kill of PostgreSQL, though not a crash of the machine. The checker takes the order of
-        // commits from their timestamps.
+        // Commits must survive a kill of PostgreSQL, though not a crash of the machine. The checker needs the
+        // timestamps of commits.
         let config = vec!["fsync = off".into(), "track_commit_timestamp = on".into()];
         let options = PostgresOptions { config, ..PostgresOptions::default() };
         let (postgres, nodes, inbox) = std::thread::scope(|scope| {
@@ -90,6 +90,12 @@ impl World {
     /// Opens a database session that bypasses the proxies.
     pub fn connect(&self) -> Result<Client, postgres::Error> {
         connect(&self.database.url)
+    }
+
+    /// Drops the trigger that keeps the order of a key.
+    pub fn drop_order_trigger(&self) {
+        let sql = "drop trigger outbox_order_at_commit on event_outbox";
+        self.database.connect().batch_execute(sql).expect(sql);
     }
 
     /// Returns every relay's proxy to the broker, for a fault that strikes alone and so needs no lock.
@@ -198,6 +204,7 @@ fn prepare(database: &Database, table: Table) {
         ("troubled-", setting::TROUBLED_KEYS),
         ("brittle-", setting::KEYS),
         ("stalling-", setting::STALLING_KEYS),
+        ("racing-", setting::RACING_KEYS),
         ("source-", setting::SOURCE_KEYS),
     ] {
         client.execute(keys, &[&prefix, &(count as i64)]).expect("keys");

@@ -1,6 +1,6 @@
 //! The simulated applications. Their transactions commit, roll back, or lose their connection during the commit.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -14,16 +14,13 @@ use crate::dice::Dice;
 use crate::harness::{Direction, Proxy};
 use crate::ledger::{Attempt, Entry, Fate, Ledger, Millis, Outcome, now};
 use crate::setting::{
-    BRITTLE, BY_RUST, BY_SOURCE, BY_SQL, DIRECT, FULL, KEPT, KEYS, MARK, MISSING, PAYLOAD_MAX, SOURCE_KEYS,
-    STALLING, STALLING_KEYS, TROUBLED, TROUBLED_KEYS, UNLOCKED_KEYS, VOLATILE,
+    BRITTLE, BY_RUST, BY_SOURCE, BY_SQL, DIRECT, FULL, KEPT, KEYS, MARK, MISSING, PAYLOAD_MAX, RACING_KEYS,
+    RACING_TYPES, SOURCE_KEYS, STALLING, STALLING_KEYS, TROUBLED, TROUBLED_KEYS, VOLATILE,
 };
 use crate::world::{World, connect};
 
 /// The number of concurrent writers.
 pub const WRITERS: u64 = 3;
-
-/// The mutant whose defect is in the writers.
-pub const NO_KEY_LOCK: &str = "no-key-lock";
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
@@ -38,8 +35,6 @@ pub struct Writer<'a> {
     pub pause_ms: u64,
     /// How many events in a hundred are made to be refused.
     pub poison_percent: u64,
-    /// Whether an append locks its key. Without that lock, the order of transactions that lock nothing else must break.
-    pub locks_keys: bool,
     pub began: Instant,
     /// How many unsendable events this writer has written that block their key until an operator skips them.
     pub heads: u64,
@@ -67,6 +62,7 @@ struct Draft {
 
 /// A draft as it goes into the table and into the ledger.
 struct Written {
+    draft: Draft,
     attempt: Attempt,
     payload: String,
     headers: serde_json::Value,
@@ -107,10 +103,9 @@ impl Writer<'_> {
         let mut transaction = client.transaction()?;
         let from = now();
         let attempts = match self.dice.below(10) {
-            0 => self.append_by_sql(&mut transaction, tx)?,
-            1 => self.append_by_rust(&mut transaction, tx)?,
-            2 | 3 => self.lock_and_insert(&mut transaction, tx, Self::source_draft)?,
-            _ => self.lock_and_insert(&mut transaction, tx, Self::draft)?,
+            0 | 1 => self.append_then_change(&mut transaction, tx)?,
+            2 | 3 => self.change_then_insert(&mut transaction, tx, Self::source_draft)?,
+            _ => self.change_then_insert(&mut transaction, tx, Self::draft)?,
         };
         let waited = Entry::Waited { from, to: now() };
         self.ledger.append(&attempts.into_iter().map(Entry::Attempt).chain([waited]).collect::<Vec<_>>());
@@ -131,92 +126,60 @@ impl Writer<'_> {
         Ok(outcome.map(drop)?)
     }
 
-    /// Locks a row for each key, as an application does with its own rows, and inserts events.
-    fn lock_and_insert(
+    /// Changes the row of each key and then inserts the events, as the manual advises.
+    fn change_then_insert(
         &mut self,
         transaction: &mut Transaction<'_>,
         tx: u64,
         draft: fn(&mut Self) -> Draft,
     ) -> Fallible<Vec<Attempt>> {
-        let drafts: Vec<Draft> = (0..self.dice.between(1, 6)).map(|_| draft(self)).collect();
-        let mut attempts = Vec::new();
-        // The rows are locked in key order, so that two writers cannot deadlock.
-        let mut numbers = BTreeMap::new();
-        for key in drafts.iter().filter_map(|draft| draft.key.clone()) {
-            numbers.insert(key, 0);
+        let count = self.dice.between(1, 6);
+        let mut events: Vec<Written> = (0..count).map(|n| draft(self).written(n, tx)).collect();
+        change_rows(transaction, &mut events)?;
+        for event in &events {
+            event.insert(transaction)?;
         }
-        for (key, number) in &mut numbers {
-            let sql = "update chaos_key set n = n + 1 where key = $1 returning n * 100";
-            *number = transaction.query_one(sql, &[key])?.get::<_, i64>(0) as u64;
-        }
-        for draft in &drafts {
-            let n = match &draft.key {
-                Some(key) => numbers.get_mut(key).map_or(0, |number| {
-                    *number += 1;
-                    *number
-                }),
-                None => self.dice.below(1_000_000),
-            };
-            attempts.push(draft.insert(transaction, n, tx)?);
-        }
-        Ok(attempts)
+        Ok(events.into_iter().map(|event| event.attempt).collect())
     }
 
-    /// Locks nothing, and calls the SQL function for each event.
-    fn append_by_sql(&mut self, transaction: &mut Transaction<'_>, tx: u64) -> Fallible<Vec<Attempt>> {
-        let sql = "select outbox_append($1, $2, $3, $4::text::jsonb, event_id => $5)";
-        self.plant_defect(transaction)?;
-        let mut events = self.unlocked(BY_SQL, tx);
-        // Sorting by key is the manual's way to avoid deadlocks.
-        events.sort_by_key(|it| it.attempt.key.clone());
-        for Written { attempt, payload, headers } in &events {
-            let Attempt { event_type, key, event_id, .. } = attempt;
-            transaction.execute(sql, &[event_type, payload, key, &headers.to_string(), event_id])?;
+    /// Appends events of several keys in any order, and changes their rows only afterwards, as an ORM may.
+    ///
+    /// No other kind of transaction uses these keys. One that held a row while it waited behind a migration would stall
+    /// this one until PostgreSQL looks for deadlocks, and I15 would blame the relays for that wait.
+    fn append_then_change(&mut self, transaction: &mut Transaction<'_>, tx: u64) -> Fallible<Vec<Attempt>> {
+        let event_type = RACING_TYPES[self.dice.below(RACING_TYPES.len() as u64) as usize];
+        let mut events = Vec::new();
+        for _ in 0..self.dice.between(1, 2) {
+            let first = events.len() as u64;
+            let numbers = first..first + self.dice.between(1, 2);
+            let step: Vec<Written> = numbers.map(|n| self.racing_draft(event_type).written(n, tx)).collect();
+            match self.dice.below(10) {
+                0 => {
+                    // These events stay out of the ledger, so I2 reports any that arrives.
+                    let mut savepoint = transaction.transaction()?;
+                    append(&mut savepoint, event_type, &step)?;
+                    savepoint.rollback()?;
+                    continue;
+                }
+                1..4 => {
+                    let mut savepoint = transaction.transaction()?;
+                    append(&mut savepoint, event_type, &step)?;
+                    savepoint.commit()?;
+                }
+                _ => append(transaction, event_type, &step)?,
+            }
+            events.extend(step);
         }
-        Ok(self.linger(events))
-    }
-
-    /// Locks nothing, and hands all events to the library at once, with their keys in any order.
-    fn append_by_rust(&mut self, transaction: &mut Transaction<'_>, tx: u64) -> Fallible<Vec<Attempt>> {
-        let events = self.unlocked(BY_RUST, tx);
-        let new = |Written { attempt, payload, headers }: &Written| {
-            NewEvent::new(&attempt.event_type)
-                .event_id(&attempt.event_id)
-                .ordering_key(attempt.key.as_ref().expect("a key"))
-                .payload(payload.as_str())
-                .headers(headers.clone())
-        };
-        self.plant_defect(transaction)?;
-        outboxd::append_all(transaction, &events.iter().map(new).collect::<Vec<_>>())?;
-        Ok(self.linger(events))
-    }
-
-    /// For the mutant, fills the transaction's list of key locks, so that no append takes another.
-    fn plant_defect(&self, transaction: &mut Transaction<'_>) -> Fallible<()> {
-        if !self.locks_keys {
-            transaction.batch_execute("select set_config('outboxd.key_locks', repeat('x', 2000), true)")?;
-        }
-        Ok(())
-    }
-
-    /// Events of the keys that no writer locks.
-    fn unlocked(&mut self, event_type: &str, tx: u64) -> Vec<Written> {
-        let count = self.dice.between(1, 4);
-        let event = |n| {
-            let draft =
-                Draft { address: (KEPT, event_type.into(), KEPT), ..Draft::to(KEPT, Fate::Kept, 0, 100) };
-            draft
-                .of_type(event_type)
-                .of_key(format!("unlocked-{}", self.dice.below(UNLOCKED_KEYS)))
-                .written(n, tx)
-        };
-        (0..count).map(event).collect()
-    }
-
-    /// Waits before the commit, so that another writer would overtake this one if it could.
-    fn linger(&mut self, events: Vec<Written>) -> Vec<Attempt> {
+        // During this pause another writer can overtake this one, with higher row ids and lower versions.
         thread::sleep(Duration::from_millis(self.dice.below(self.pause_ms)));
-        events.into_iter().map(|it| it.attempt).collect()
+        change_rows(transaction, &mut events)?;
+        Ok(events.into_iter().map(|event| event.attempt).collect())
+    }
+
+    /// An event of a key whose writers append first.
+    fn racing_draft(&mut self, event_type: &str) -> Draft {
+        let draft = Draft { address: (KEPT, event_type.into(), KEPT), ..Draft::to(KEPT, Fate::Kept, 0, 100) };
+        draft.of_type(event_type).of_key(format!("racing-{}", self.dice.below(RACING_KEYS)))
     }
 
     /// A row for the source. Most have a key.
@@ -315,6 +278,49 @@ impl Writer<'_> {
     }
 }
 
+/// Raises the version of each key's row, and notes it in the key's events. The rows are changed in the order of their
+/// keys, so that two writers cannot deadlock on them.
+fn change_rows(transaction: &mut Transaction<'_>, events: &mut [Written]) -> Fallible<()> {
+    let sql = "update chaos_key set version = version + 1 where key = $1 returning version";
+    let keys: BTreeSet<String> = events.iter().filter_map(|event| event.attempt.key.clone()).collect();
+    for key in keys {
+        let version: i64 = transaction.query_one(sql, &[&key])?.get(0);
+        for event in events.iter_mut().filter(|event| event.attempt.key.as_ref() == Some(&key)) {
+            event.attempt.version = version as u64;
+        }
+    }
+    Ok(())
+}
+
+/// Writes the events in the way that their type names: by the SQL function, by the library, or by inserts.
+fn append(transaction: &mut Transaction<'_>, event_type: &str, events: &[Written]) -> Fallible<()> {
+    match event_type {
+        BY_SQL => {
+            let sql = "select outbox_append($1, $2, $3, $4::text::jsonb, event_id => $5)";
+            for Written { attempt, payload, headers, .. } in events {
+                let Attempt { key, event_id, .. } = attempt;
+                transaction.execute(sql, &[&event_type, payload, key, &headers.to_string(), event_id])?;
+            }
+        }
+        BY_RUST => {
+            let new = |Written { attempt, payload, headers, .. }: &Written| {
+                NewEvent::new(event_type)
+                    .event_id(&attempt.event_id)
+                    .ordering_key(attempt.key.as_ref().expect("a key"))
+                    .payload(payload.as_str())
+                    .headers(headers.clone())
+            };
+            outboxd::append_all(transaction, &events.iter().map(new).collect::<Vec<_>>())?;
+        }
+        _ => {
+            for event in events {
+                event.insert(transaction)?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Small events of one type without an ordering key, which are written at once.
 pub struct Backlog {
     /// The queue has the name of its exchange.
@@ -337,8 +343,13 @@ pub fn write_backlog(client: &mut Client, ledger: &Ledger, tx: u64, backlog: &Ba
         if has_own_routing_keys { draft.of_order(n) } else { draft }
     };
     let mut transaction = client.transaction()?;
-    let attempts = (0..count).map(|n| draft(n).insert(&mut transaction, n, tx).map(Entry::Attempt));
-    ledger.append(&attempts.collect::<Fallible<Vec<_>>>()?);
+    let mut attempts = Vec::new();
+    for n in 0..count {
+        let event = draft(n).written(n, tx);
+        event.insert(&mut transaction)?;
+        attempts.push(Entry::Attempt(event.attempt));
+    }
+    ledger.append(&attempts);
     transaction.commit()?;
     ledger.append(&[Entry::Ended { tx, outcome: Outcome::Committed, at: now() }]);
     Ok(())
@@ -361,7 +372,7 @@ impl Draft {
         }
     }
 
-    fn written(&self, n: u64, tx: u64) -> Written {
+    fn written(self, n: u64, tx: u64) -> Written {
         let event_id = ulid::Ulid::generate().to_string();
         let filler = "x".repeat(self.size as usize);
         let payload =
@@ -376,6 +387,7 @@ impl Draft {
             event_id,
             fate: self.fate,
             key: self.key.clone(),
+            version: 0,
             n,
             event_type: self.event_type.clone(),
             exchange: (*exchange).into(),
@@ -385,37 +397,7 @@ impl Draft {
             at: now(),
             due_in: self.available_s.map_or(0, |seconds| (seconds * 1000.0) as Millis),
         };
-        Written { attempt, payload, headers }
-    }
-
-    fn insert(&self, transaction: &mut Transaction<'_>, n: u64, tx: u64) -> Fallible<Attempt> {
-        let Written { attempt, payload, headers } = self.written(n, tx);
-        if self.event_type == BY_SOURCE {
-            let sql =
-                "insert into chaos_source (event_id, kind, key, body, headers) values ($1, $2, $3, $4, $5)";
-            transaction
-                .execute(sql, &[&attempt.event_id, &BY_SOURCE, &self.key, &payload, &headers.to_string()])?;
-            return Ok(attempt);
-        }
-        let sql = "insert into event_outbox (event_id, event_type, payload, ordering_key, headers, exchange, \
-                routing_key, expired_at, available_at) \
-            values ($1, $2, $3, $4, $5::text::jsonb, $6, $7, clock_timestamp() + make_interval(secs => $8), \
-                clock_timestamp() + make_interval(secs => $9))";
-        transaction.execute(
-            sql,
-            &[
-                &attempt.event_id,
-                &self.event_type,
-                &payload,
-                &self.key,
-                &headers.to_string(),
-                &self.exchange,
-                &self.routing_key,
-                &self.expires_s,
-                &self.available_s,
-            ],
-        )?;
-        Ok(attempt)
+        Written { draft: self, attempt, payload, headers }
     }
 
     fn of_key(self, key: String) -> Draft {
@@ -430,6 +412,39 @@ impl Draft {
 
     fn of_type(self, event_type: &str) -> Draft {
         Draft { event_type: event_type.into(), ..self }
+    }
+}
+
+impl Written {
+    /// Inserts the event into the outbox, or into the source if its type says so.
+    fn insert(&self, transaction: &mut Transaction<'_>) -> Fallible<()> {
+        let Written { draft, attempt, payload, headers } = self;
+        if draft.event_type == BY_SOURCE {
+            let sql =
+                "insert into chaos_source (event_id, kind, key, body, headers) values ($1, $2, $3, $4, $5)";
+            transaction
+                .execute(sql, &[&attempt.event_id, &BY_SOURCE, &draft.key, payload, &headers.to_string()])?;
+            return Ok(());
+        }
+        let sql = "insert into event_outbox (event_id, event_type, payload, ordering_key, headers, exchange, \
+                routing_key, expired_at, available_at) \
+            values ($1, $2, $3, $4, $5::text::jsonb, $6, $7, clock_timestamp() + make_interval(secs => $8), \
+                clock_timestamp() + make_interval(secs => $9))";
+        transaction.execute(
+            sql,
+            &[
+                &attempt.event_id,
+                &draft.event_type,
+                payload,
+                &draft.key,
+                &headers.to_string(),
+                &draft.exchange,
+                &draft.routing_key,
+                &draft.expires_s,
+                &draft.available_s,
+            ],
+        )?;
+        Ok(())
     }
 }
 

@@ -136,10 +136,11 @@ pub fn told(event: &Event) -> String {
         .map(|(_, it)| format!("{}{}", it.at, if it.redelivered { " again" } else { "" }))
         .collect();
     format!(
-        "{} {:?} {} n {} key {:?} row {} {:?} at {}; changes [{}]; arrivals [{}]",
+        "{} {:?} {} version {} n {} key {:?} row {} {:?} at {}; changes [{}]; arrivals [{}]",
         attempt.event_id,
         attempt.fate,
         attempt.event_type,
+        attempt.version,
         attempt.n,
         attempt.key,
         event.id(),

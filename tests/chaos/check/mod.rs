@@ -7,7 +7,7 @@
 //! | I3 | duplicates are bounded by the faults that may cause them | `copies` |
 //! | I4 | after the faults every event reaches its final status, and each relay works | `delivery`, `recovery` |
 //! | I5 | a row's status agrees with what happened to its event | `delivery` |
-//! | I6 | events of one key arrive in commit order, and none passes an unfinished or DEAD one | `order` |
+//! | I6 | events of one key arrive in the order of its row's versions, also in a replay, and none passes an unfinished or DEAD one | `order` |
 //! | I7 | an outage never counts as an event's failure | `changes` |
 //! | I8 | only the relay that holds a claim writes its outcomes, except for confirms | `changes` |
 //! | I9 | memory, threads, open files and the log are bounded | `processes` |
@@ -77,6 +77,8 @@ pub struct Facts {
     pub samples: Vec<Sample>,
     pub lives: Vec<Life>,
     pub audits: Vec<Audit>,
+    /// The position at which each event first arrived in the replay, by event id.
+    pub replayed: HashMap<String, usize>,
     pub failovers: Vec<Failover>,
     /// The sorted times at which each relay marked events PUBLISHED, by relay name.
     pub published: BTreeMap<String, Vec<Millis>>,
@@ -132,6 +134,11 @@ impl Facts {
                 Entry::Sample(sample) => facts.samples.push(sample),
                 Entry::Life(life) => facts.lives.push(life),
                 Entry::Audit(audit) => facts.audits.push(audit),
+                Entry::Replayed(event_ids) => {
+                    for (place, event_id) in event_ids.into_iter().enumerate() {
+                        facts.replayed.entry(event_id).or_insert(place);
+                    }
+                }
                 Entry::Failover(failover) => facts.failovers.push(failover),
             }
         }
@@ -193,9 +200,19 @@ impl Event {
         !self.changes.is_empty()
     }
 
-    /// Returns the row id, which determines the event's position in its key.
+    /// Returns the row id that the event had in the end. It determines the event's position in its key.
     pub fn id(&self) -> i64 {
-        self.changes.first().map_or(0, |change| change.id)
+        self.row_ids().next_back().unwrap_or(0)
+    }
+
+    /// Whether the trigger gave the event a new row id at its commit.
+    pub fn has_new_id(&self) -> bool {
+        self.row_ids().any(|id| id != self.id())
+    }
+
+    /// Returns the row id at each change. The changes of a source's row have no status, and an id of another table.
+    fn row_ids(&self) -> impl DoubleEndedIterator<Item = i64> {
+        self.changes.iter().filter(|change| change.new_status.is_some()).map(|change| change.id)
     }
 
     /// Returns the final status. A purged event keeps the status that it had last.

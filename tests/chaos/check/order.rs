@@ -1,4 +1,4 @@
-//! I6: the order of the events of one key.
+//! I6: the events of one key arrive in the order of the versions that their writers gave the key's row.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,8 @@ use super::{Event, Facts, Violations};
 pub fn judge(facts: &Facts, violations: &mut Violations) {
     arrivals(facts, violations);
     for events in by_key(facts).values() {
-        written_in_order(events, violations);
+        ids_rise(events, violations);
+        replayed(events, facts, violations);
         held_back(events, violations);
         for silence in &facts.silences {
             held_back_by_silence(events, silence, violations);
@@ -26,8 +27,7 @@ pub fn by_key(facts: &Facts) -> BTreeMap<&str, Vec<&Event>> {
             keys.entry(key).or_default().push(event);
         }
     }
-    keys.values_mut()
-        .for_each(|events| events.sort_by_key(|event| (event.changes[0].commit_us, event.attempt.n)));
+    keys.values_mut().for_each(|events| events.sort_by_key(|event| (event.attempt.version, event.attempt.n)));
     keys
 }
 
@@ -50,8 +50,20 @@ pub fn arrivals(facts: &Facts, violations: &mut Violations) {
     }
 }
 
-/// The relay orders by row id, so the ids must rise in commit order.
-fn written_in_order(events: &[&Event], violations: &mut Violations) {
+/// Compares the positions of a key's events in the replay.
+fn replayed(events: &[&Event], facts: &Facts, violations: &mut Violations) {
+    let places: Vec<(usize, &Event)> = events
+        .iter()
+        .filter_map(|event| Some((*facts.replayed.get(&event.attempt.event_id)?, *event)))
+        .collect();
+    for pair in places.windows(2).filter(|pair| pair[0].0 > pair[1].0) {
+        violations.add("I6", format!("{} was replayed before {}", told(pair[1].1), told(pair[0].1)));
+    }
+}
+
+/// The relay orders by row id, so the ids must rise with the versions. This also covers the events that were purged
+/// before the replay.
+fn ids_rise(events: &[&Event], violations: &mut Violations) {
     for pair in events.windows(2).filter(|pair| pair[0].id() > pair[1].id()) {
         violations.add("I6", format!("{} has a lower id than the earlier {}", told(pair[1]), told(pair[0])));
     }
@@ -105,7 +117,8 @@ pub fn compared(facts: &Facts) -> usize {
 mod tests {
     use super::super::samples::{broken, event, verdict};
     use super::*;
-    use crate::ledger::Fate;
+    use crate::check::Logs;
+    use crate::ledger::{Entry, Fate};
 
     fn kept(name: &str, id: i64) -> Event {
         event(name, Fate::Kept).row(id, "k").published()
@@ -131,10 +144,30 @@ mod tests {
     }
 
     #[test]
-    fn arrivals_are_judged_by_commit_order_and_not_by_row_id() {
-        let mut overtaken = kept("a", 1).arrived(1);
-        overtaken.changes[0].commit_us = 1;
-        assert_eq!(broken(arrivals, vec![overtaken, kept("b", 2).arrived(2)]), "I6");
+    fn arrivals_are_judged_by_version_and_not_by_row_id() {
+        let overtaken = || kept("a", 1).version(3);
+        assert_eq!(broken(arrivals, vec![overtaken().arrived(1), kept("b", 2).arrived(2)]), "I6");
+        assert_eq!(broken(arrivals, vec![overtaken().arrived(2), kept("b", 2).arrived(1)]), "");
+    }
+
+    #[test]
+    fn an_overtaken_event_must_get_a_new_row_id_even_if_it_arrives_in_order() {
+        let overtaken = || event("a", Fate::Kept).row(1, "k").version(3);
+        let with = |event: Event| vec![event.published().arrived(2), kept("b", 2).arrived(1)];
+        assert_eq!(broken(judge, with(overtaken())), "I6");
+        assert_eq!(broken(judge, with(overtaken().new_id(3))), "");
+    }
+
+    #[test]
+    fn a_replay_out_of_order_is_a_violation_but_one_without_a_purged_event_is_not() {
+        for (replay, expected) in [("abc", ""), ("ac", ""), ("abac", ""), ("bac", "I6"), ("ca", "I6")] {
+            let entry = Entry::Replayed(replay.chars().map(String::from).collect());
+            let mut facts = Facts::new(vec![entry], Vec::new(), Logs::default(), 0);
+            for (name, id) in [("a", 1), ("b", 2), ("c", 3)] {
+                facts.events.insert(name.into(), kept(name, id).arrived(id as usize));
+            }
+            assert_eq!(verdict(judge, &facts), expected, "{replay}");
+        }
     }
 
     #[test]
@@ -159,9 +192,10 @@ mod tests {
             let stories: Vec<String> = case.iter().map(told).collect();
             assert_eq!(broken(judge, case), "I6", "{stories:?}");
         }
-        let mut twice = kept("b", 2).arrived(2);
-        twice.attempt.n = 0;
-        assert_eq!(broken(judge, vec![kept("a", 1).arrived(1), twice]), "I6");
+        // Within one transaction, the order of the appends counts.
+        let mut appended_first = kept("b", 2).version(1).arrived(2);
+        appended_first.attempt.n = 0;
+        assert_eq!(broken(judge, vec![kept("a", 1).arrived(1), appended_first]), "I6");
     }
 
     #[test]

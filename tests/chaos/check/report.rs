@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::ledger::{End, Failover, Outcome};
-use crate::setting::{BY_RUST, BY_SOURCE, BY_SQL, RELAYS, Table};
+use crate::setting::{BY_SOURCE, RACING_TYPES, RELAYS, Table};
 
 use super::copies::{bound, copies};
 use super::delivery::is_kept;
@@ -32,8 +32,11 @@ pub struct Report {
     pub redelivered: usize,
     pub compared: usize,
     pub reordered: usize,
-    /// Events received from writers that locked nothing: by SQL, and by Rust.
-    pub unlocked: [usize; 2],
+    /// Events received from writers that appended before they changed their rows, for each of `RACING_TYPES`.
+    pub racing: [usize; 3],
+    /// The events of those writers to which the trigger gave a new row id.
+    pub new_ids: usize,
+    pub replayed: usize,
     /// Events received from the source.
     pub moved: usize,
     pub stuck: usize,
@@ -73,8 +76,11 @@ impl Report {
         let deletions = facts.events.values().flat_map(|event| &event.changes).filter(is_deletion);
         let mut report = Report {
             deleted: (facts.table == Table::Deleting).then(|| deletions.count()),
-            unlocked: [BY_SQL, BY_RUST]
-                .map(|way| received().filter(|it| it.attempt.event_type == way).count()),
+            racing: RACING_TYPES.map(|way| received().filter(|it| it.attempt.event_type == way).count()),
+            new_ids: received()
+                .filter(|it| RACING_TYPES.contains(&it.attempt.event_type.as_str()) && it.has_new_id())
+                .count(),
+            replayed: facts.replayed.len(),
             moved: received().filter(|it| it.attempt.event_type == BY_SOURCE).count(),
             bound: bound(&facts.faults),
             compared: compared(facts),
@@ -131,10 +137,14 @@ impl Report {
         if met < needed {
             return Some(format!("only {met} kinds of faults were met, {needed} are the least of {kinds}"));
         }
-        if self.unlocked.contains(&0) {
-            return Some(
-                "nothing was received from the append with a key in SQL, or from that in Rust".into(),
-            );
+        if self.racing.contains(&0) {
+            return Some("nothing was received from one of the ways to append with a key".into());
+        }
+        if self.new_ids == 0 {
+            return Some("the trigger gave no event a new id".into());
+        }
+        if self.replayed == 0 && self.deleted.is_none() {
+            return Some("nothing was replayed".into());
         }
         if self.moved == 0 {
             return Some("nothing was received from the source".into());
@@ -182,12 +192,14 @@ impl fmt::Display for Report {
             self.duplicated, self.bound, self.redelivered
         )?;
         writeln!(f, "reordered    {:>7}   of {} pairs of one key", self.reordered, self.compared)?;
-        let [sql, rust] = self.unlocked;
+        let [sql, rust, insert] = self.racing;
         writeln!(
             f,
-            "unlocked     {:>7}   ordered by the append alone: {sql} by SQL, {rust} by Rust",
-            sql + rust
+            "racing       {:>7}   appended first: {sql} by SQL, {rust} by Rust, {insert} by inserts; {} got a new id",
+            sql + rust + insert,
+            self.new_ids
         )?;
+        writeln!(f, "replayed     {:>7}", self.replayed)?;
         writeln!(f, "moved        {:>7}   from the source", self.moved)?;
         writeln!(f, "unhandled    {:>7}   named by `outboxd audit`", self.unhandled)?;
         writeln!(f, "stuck        {:>7}", self.stuck)?;
@@ -263,7 +275,11 @@ mod tests {
         assert_eq!(report.faults["BrokerKill"], [Some(50), Some(50)]);
         assert_eq!(report.faults["Once"], [None]);
         assert!(report.too_little(8).is_some_and(|text| text.contains("append with a key")));
-        let report = Report { unlocked: [1, 1], ..report };
+        let report = Report { racing: [1; 3], ..report };
+        assert!(report.too_little(8).is_some_and(|text| text.contains("new id")));
+        let report = Report { new_ids: 1, ..report };
+        assert!(report.too_little(8).is_some_and(|text| text.contains("replayed")));
+        let report = Report { replayed: 1, ..report };
         assert!(report.too_little(8).is_some_and(|text| text.contains("source")));
         let report = Report { moved: 1, ..report };
         assert!(report.too_little(8).is_some_and(|text| text.contains("audit")));
@@ -271,7 +287,7 @@ mod tests {
         assert_eq!(report.too_little(8), None);
         let unjudged =
             Report { silences: vec![healthy::Waits::default()], ..Report::of(&facts, &violations) };
-        let unjudged = Report { unlocked: [1, 1], moved: 1, unhandled: 1, ..unjudged };
+        let unjudged = Report { racing: [1; 3], new_ids: 1, replayed: 1, moved: 1, unhandled: 1, ..unjudged };
         assert!(unjudged.too_little(8).is_some_and(|text| text.contains("silent queue")));
         assert!(report.too_little(40).is_some_and(|text| text.contains("only 3 kinds")));
         let shown = report.to_string();
@@ -282,6 +298,10 @@ mod tests {
     fn a_run_without_faults_or_ordered_events_is_reported_as_insufficient() {
         assert!(Report::default().too_little(1).is_some());
         let report = Report { faults: [("Once".to_owned(), vec![Some(1)])].into(), ..Report::default() };
-        assert!(Report { unlocked: [1, 1], moved: 1, unhandled: 1, ..report }.too_little(1).is_some());
+        assert!(
+            Report { racing: [1; 3], new_ids: 1, replayed: 1, moved: 1, unhandled: 1, ..report }
+                .too_little(1)
+                .is_some()
+        );
     }
 }

@@ -25,6 +25,7 @@ pub fn event(event_id: &str, fate: Fate) -> Event {
         event_id: event_id.into(),
         fate,
         key: None,
+        version: 0,
         n: 1,
         event_type: "t".into(),
         exchange: "e".into(),
@@ -97,12 +98,23 @@ impl Event {
         self.not_there().writer_said(Outcome::RolledBack)
     }
 
-    /// Gives the event this row id and ordering key.
+    /// Gives the event this row id and ordering key, and the id as its version.
     pub fn row(mut self, id: i64, key: &str) -> Event {
         self.changes.iter_mut().for_each(|change| change.id = id);
         self.attempt.key = Some(key.into());
-        self.attempt.n = id as u64;
+        self.version(id as u64)
+    }
+
+    pub fn version(mut self, version: u64) -> Event {
+        self.attempt.version = version;
         self
+    }
+
+    /// Adds the change by which the trigger gives the row a new id.
+    pub fn new_id(self, id: i64) -> Event {
+        let mut event = self.change("writer", "WAITING", 0);
+        event.changes.last_mut().unwrap().id = id;
+        event
     }
 
     /// Adds an arrival at position `place`, at the time 1000 + 100 ms for each position.
