@@ -1,4 +1,4 @@
-//! What do the application's writers pay for the indexes of times, for a key's lock, and for a low latency?
+//! What do the application's writers pay for the indexes of times, for the order of a key, and for a low latency?
 //!
 //! Commit rates swing with the disk, so the rounds are many and short.
 
@@ -12,14 +12,18 @@ use postgres::{Client, Transaction};
 
 use crate::floor;
 use crate::rounds::{Rounds, in_turns};
-use crate::table::{Table, number, spread};
+use crate::table::{self, Table, number, spread};
 use crate::world::{PAYLOAD_BYTES, QUEUE, World, payload};
 
 const TURN: Duration = Duration::from_millis(100);
 
 static PAYLOAD: LazyLock<String> = LazyLock::new(|| payload(PAYLOAD_BYTES));
 
-/// Appends one event, with this key if it takes one.
+/// A batch has this many events, each with a key that is drawn from `BATCH_KEYS` keys.
+const BATCH_EVENTS: usize = 50;
+const BATCH_KEYS: usize = 1_000;
+
+/// Appends the events of one transaction. A single event gets this key if it takes one.
 type Append = fn(&mut Transaction<'_>, &str);
 
 const PLAIN: Append = |it, key| in_sql(it, "select outbox_append($1, $2)", key);
@@ -28,36 +32,63 @@ const KEYED: Append = |it, key| in_sql(it, "select outbox_append($1, $2, $3)", k
 const PLAIN_IN_RUST: Append = |it, _| drop(outboxd::append(it, &event()).unwrap());
 const KEYED_IN_RUST: Append = |it, key| drop(outboxd::append(it, &event().ordering_key(key)).unwrap());
 
+const PLAIN_BATCH: Append = |it, _| batch_in_sql(it, "null");
+const KEYED_BATCH: Append = |it, _| batch_in_sql(it, &format!("'key-' || floor(random() * {BATCH_KEYS})"));
+const PLAIN_BATCH_IN_RUST: Append = |it, _| batch_in_rust(it, event);
+const KEYED_BATCH_IN_RUST: Append = |it, _| batch_in_rust(it, || event().ordering_key(random_key()));
+
 pub fn measure(world: &World) -> Vec<Table> {
-    vec![key_lock(world), low_latency(world), time_indexes(world)]
+    vec![ordering_keys(world), order_trigger(world), low_latency(world), time_indexes(world)]
 }
 
-fn key_lock(world: &World) -> Table {
-    const ROUNDS: usize = 15;
+fn ordering_keys(world: &World) -> Table {
+    const ROUNDS: usize = 31;
     let mut table = Table::new(
         &format!(
-            "Writers commit one event a transaction, as fast as they can.\n\n\
-             Their rate with an ordering key, which the append locks, over that without a key, in {ROUNDS} rounds."
+            "Writers commit as fast as they can. A transaction has one event, unless a row says otherwise.\n\n\
+             Their rate with ordering keys over that without, in {ROUNDS} rounds."
         ),
-        &["writers", "`outbox_append`", "`outboxd::append`"],
+        &["writers", "`outbox_append`", "`outboxd::append` or `append_all`"],
     );
-    for (name, count, keys) in [("one", 1, 1), ("eight, a key each", 8, 8), ("eight on one key", 8, 1)] {
+    let single = [[KEYED, PLAIN], [KEYED_IN_RUST, PLAIN_IN_RUST]];
+    let batch = [[KEYED_BATCH, PLAIN_BATCH], [KEYED_BATCH_IN_RUST, PLAIN_BATCH_IN_RUST]];
+    let of_batches =
+        format!("eight, with batches of {BATCH_EVENTS} random keys out of {}", table::count(BATCH_KEYS));
+    for (name, count, keys, appends, ratio_min) in [
+        ("one", 1, 1, single, None),
+        ("eight, a key each", 8, 8, single, Some(0.7)),
+        ("eight on one key", 8, 1, single, Some(0.7)),
+        (of_batches.as_str(), 8, 8, batch, None),
+    ] {
         world.empty();
         let mut writers = Writers::new(world, count, keys);
-        let cells = [[KEYED, PLAIN], [KEYED_IN_RUST, PLAIN_IN_RUST]].map(|appends| {
-            let [with, without] = in_turns(ROUNDS, &appends, |it| writers.rate(*it, TURN)).map(Rounds);
-            spread(&with.over(&without))
+        let [in_sql, in_rust] = appends.map(|pair| {
+            let [with, without] = in_turns(ROUNDS, &pair, |it| writers.rate(*it, TURN)).map(Rounds);
+            with.over(&without)
         });
-        table.row(name, &cells);
+        table.row(name, &[spread(&in_sql), spread(&in_rust)]);
+        if let Some(ratio_min) = ratio_min {
+            floor::at_least("the ratio in SQL", in_sql.median(), ratio_min);
+            floor::at_least("the ratio in Rust", in_rust.median(), ratio_min);
+        }
     }
     table
+}
+
+fn order_trigger(world: &World) -> Table {
+    with_and_without(
+        world,
+        "Their rate for events without a key, with the trigger that keeps the order of keys",
+        "drop trigger outbox_order_at_commit on event_outbox",
+        &[("one", 1, PLAIN), ("eight", 8, PLAIN)],
+    )
 }
 
 fn low_latency(world: &World) -> Table {
     const ROUNDS: usize = 5;
     let mut table = Table::new(
         &format!(
-            "Their rate over that without a trigger or a relay, in {ROUNDS} rounds. Relay and broker use the same cores."
+            "Their rate over that without notifications or a relay, in {ROUNDS} rounds. Relay and broker use the same cores."
         ),
         &["beside them", "one writer", "eight writers"],
     );
@@ -84,19 +115,26 @@ fn low_latency(world: &World) -> Table {
 }
 
 fn time_indexes(world: &World) -> Table {
+    with_and_without(
+        world,
+        "Their rate with the indexes `event_outbox_due` and `event_outbox_expiring`",
+        "drop index event_outbox_due, event_outbox_expiring",
+        &[("one", 1, PLAIN), ("eight", 8, PLAIN), ("eight, of scheduled events", 8, SCHEDULED)],
+    )
+}
+
+/// Compares an outbox as `init` makes it with one on which the statement `removal` has run. Each shape has its name, its
+/// number of writers, and their append.
+fn with_and_without(world: &World, caption: &str, removal: &str, shapes: &[(&str, usize, Append)]) -> Table {
     const ROUNDS: usize = 61;
     let mut table = Table::new(
-        &format!(
-            "Their rate with the indexes `event_outbox_due` and `event_outbox_expiring`, and without, in {ROUNDS} rounds."
-        ),
+        &format!("{caption}, and without, in {ROUNDS} rounds."),
         &["writers", "with, commits/s", "without, commits/s", "ratio"],
     );
     world.empty();
     let worlds = [World::new(world.servers), World::new(world.servers)];
-    worlds[1].execute("drop index event_outbox_due, event_outbox_expiring");
-    for (name, count, append) in
-        [("one", 1, PLAIN), ("eight", 8, PLAIN), ("eight, of scheduled events", 8, SCHEDULED)]
-    {
+    worlds[1].execute(removal);
+    for &(name, count, append) in shapes {
         let mut writers = worlds.each_ref().map(|world| Writers::new(world, count, count));
         let [with, without] = in_turns(ROUNDS, &[0, 1], |it| writers[*it].rate(append, TURN)).map(Rounds);
         let ratios = with.over(&without);
@@ -143,6 +181,21 @@ fn in_sql(transaction: &mut Transaction<'_>, sql: &str, key: &str) {
     transaction
         .query_typed(sql, &[(&QUEUE, Type::TEXT), (&*PAYLOAD, Type::TEXT), (&key, Type::TEXT)])
         .unwrap();
+}
+
+/// Appends a batch in one statement. `key` is an SQL expression.
+fn batch_in_sql(transaction: &mut Transaction<'_>, key: &str) {
+    let sql = format!("select outbox_append($1, $2, {key}) from generate_series(1, {BATCH_EVENTS})");
+    in_sql(transaction, &sql, "");
+}
+
+fn batch_in_rust(transaction: &mut Transaction<'_>, event: fn() -> NewEvent) {
+    let events: Vec<NewEvent> = (0..BATCH_EVENTS).map(|_| event()).collect();
+    outboxd::append_all(transaction, &events).unwrap();
+}
+
+fn random_key() -> String {
+    format!("key-{}", ulid::Ulid::generate().random() % BATCH_KEYS as u128)
 }
 
 fn event() -> NewEvent {

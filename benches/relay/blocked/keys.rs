@@ -207,7 +207,7 @@ fn keys_label(backlog: &Events) -> String {
     format!("{} keys", count(backlog.count / EVENTS_PER_KEY))
 }
 
-/// Leaves only the backlog in an outbox without the trigger, and returns the pages of the table.
+/// Leaves only the backlog in an outbox that does not notify, and returns the pages of the table.
 fn fill(world: &World, backlog: &Events) -> f64 {
     world.notify(false);
     world.fill(backlog);
