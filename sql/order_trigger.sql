@@ -159,13 +159,12 @@ cross join lateral (
 or {reads_newest} and exists (
     select from (select ordering_key from {table} order by id desc limit 1000) as newest where ordering_key <> ''
 )
-or row_security_active({table_name}) and exists (
+or row_security_active(outbox) and exists (
     select
-    from to_regclass({table_name}) as root
-    cross join lateral (
+    from (
         select indexrelid as index
         from pg_index
-        where indrelid = any({partition_tree root::oid}) and pg_get_expr(indpred, indrelid) ~ 'ordering_key'
+        where indrelid = any({partition_tree outbox}) and pg_get_expr(indpred, indrelid) ~ 'ordering_key'
         offset 0
     ) as of_keys
     where {has_had_entries}
@@ -228,7 +227,7 @@ left join lateral ({order_obstacles}) as obstacles on true
 
 -- name: keys_are_used
 -- Returns the result of `has_keys`.
-select {has_keys}
+select {has_keys} from (select to_regclass({table_name})::oid as outbox) as given
 
 -- name: keep_ids
 -- Keeps the trigger from running for the rows that this transaction inserts. A relay moves the rows of a source one batch

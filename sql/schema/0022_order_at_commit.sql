@@ -24,6 +24,7 @@ begin
         ids regclass;
         own_xid constant xid8 := pg_current_xact_id();
         event record;
+        usual_path text;
     begin
         -- Any role can attach this function to a table of its own, so that is tested before anything reads the row.
         if outbox is null or outbox not in (root, tg_relid) then
@@ -49,7 +50,12 @@ begin
         if first_id > drawn or concat(new.last_error) <> '' then
             return null;
         end if;
-        if (select pg_get_userbyid(relowner) from pg_class where oid = outbox) <> current_user then
+        -- The updates run the table's own triggers, which may leave the schema out of a name. So the updates get this search
+        -- path, and name the schema of each function and operator that another could take the place of.
+        select concat('pg_catalog, ', relnamespace::regnamespace, ', public, pg_temp') into usual_path
+        from pg_class
+        where oid = outbox and pg_get_userbyid(relowner) = current_user;
+        if not found then
             raise exception 'the table and the function of its trigger have different owners';
         end if;
 
@@ -66,7 +72,9 @@ begin
                 end
                 order by id
             loop
-                update {table} set id = default where tableoid = event.tableoid and ctid = event.ctid and status <> 'PUBLISHED';
+                perform set_config('search_path', usual_path, true);
+                update {table} set id = default
+                where tableoid = event.tableoid and ctid = event.ctid and status operator(pg_catalog.<>) 'PUBLISHED';
             end loop;
         elsif first_id = drawn then
             -- Most transactions have one event, and so need only this cheaper query. No index can serve a test of concat(),
@@ -78,7 +86,8 @@ begin
             if not found then
                 return null;
             end if;
-            update only {table} set id = default where id = first_id and concat(status) = 'WAITING';
+            perform set_config('search_path', usual_path, true);
+            update only {table} set id = default where id operator(pg_catalog.=) first_id and pg_catalog.concat(status) = 'WAITING';
         else
             for event in
                 select ctid
@@ -98,11 +107,13 @@ begin
                 where is_own and is_late and status = 'WAITING'
                 order by id
             loop
+                perform set_config('search_path', usual_path, true);
                 update only {table} set id = default where ctid = event.ctid;
             end loop;
         end if;
 
         -- Such a foreign key could fail the commit later, or lose its reference. The error undoes the updates.
+        set local search_path = pg_catalog, pg_temp;
         if found then
             if exists (
                 select

@@ -22,7 +22,7 @@ pub(super) const FINGERPRINTS: [&str; 9] = [
     "2553d3fde05278ad", // 0015_append
     "bd94d45cbab9ed58", // 0018_append
     "0754d5dd08cc2a14", // 0021_append
-    "21b11fdec2189d53", // 0022_order_at_commit
+    "11884555f3b73831", // 0022_order_at_commit
 ];
 
 /// An SQL function that `init` creates in the table's schema.

@@ -1,4 +1,4 @@
-//! Finds out whether the table's trigger can keep the order of each key, and says what defeats it. This file only reads.
+//! Finds out whether the table's trigger keeps the order of each key, and says what defeats it. This file only reads.
 
 use postgres::Client;
 

@@ -36,8 +36,9 @@ const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The printed SQL begins with this comment.
 const ABOUT_FILE: &str = "\
--- This file makes the outbox of outboxd: a table, seven partial indexes, a trigger that keeps the order of each key, and
--- three functions for appending events. It can be applied again: it then adds what the table lacks, and updates the functions.
+-- This file makes the outbox of outboxd: a table, seven partial indexes, a trigger that keeps the order of each key,
+-- and three functions for appending events. It can be applied again: it then adds what the table lacks, and updates
+-- the functions.
 --
 -- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the
 -- file outside a transaction, as psql does by default. Writers then wait while an index is built, unless you add the
@@ -46,9 +47,9 @@ const ABOUT_FILE: &str = "\
 ";
 
 const ABOUT_FUNCTIONS: &str = "\
--- This block creates or updates the trigger and the functions. It changes nothing if a function has been edited or belongs
--- to another table, or if events have keys in a set-up that defeats the trigger. If the payload is not text, it makes only
--- the trigger. An append function keeps its owner, its grants, SECURITY DEFINER and its settings.
+-- This block creates or updates the trigger and the functions. It changes nothing if a function has been edited or
+-- belongs to another table, or if events have keys in a set-up that defeats the trigger. If the payload is not text,
+-- it makes only the trigger. An append function keeps its owner, its grants, SECURITY DEFINER and its settings.
 -- The functions name the table with its schema, so that they work under any search path.
 ";
 
@@ -77,10 +78,10 @@ pub(crate) enum Caller {
 /// Returns the SQL that `outboxd init --print` writes, for a migration. It creates the table, or completes an existing
 /// one.
 ///
-/// Its last statement creates or updates the functions, and the trigger that keeps the order of each key. That statement
-/// fails if it would replace an edited function or that of another table, if events have keys in a set-up that defeats
-/// the trigger, or if the table has deadlines without a time zone. If the table exists with a payload that is not text,
-/// the statement makes only the trigger, and warns.
+/// Its last statement creates or updates the functions, and the trigger that keeps the order of each key. That
+/// statement fails if it would replace an edited function or that of another table, if events have keys in a set-up
+/// that defeats the trigger, or if the table has deadlines without a time zone. If the table exists with a payload that
+/// is not text, the statement makes only the trigger, and warns.
 pub fn schema_sql(table: &TableName) -> String {
     schema_sql_in_zone(table, None)
 }

@@ -42,8 +42,10 @@ fn keys_that_are_equal_only_by_collation_stay_distinct() {
     let queue = world.queue();
     let ignorant =
         "create collation ignorant (provider = icu, locale = 'und-u-ks-level1', deterministic = false);
+        drop trigger outbox_order_at_commit on event_outbox;
         alter table event_outbox alter column ordering_key type text collate ignorant";
     world.sql(ignorant);
+    crate::world::init(&world.database.url);
     let keys: Vec<Option<&str>> = (0..3).flat_map(|_| ["a", "A", "á"].map(Some)).collect();
     let ids = insert_keys(&mut world.client, &queue, &keys);
     super::set(&mut world.client, &ids[..1], "available_at = clock_timestamp() + interval '1 hour'");

@@ -68,8 +68,9 @@ fn a_relay_does_not_overtake_events_that_another_relay_has_in_flight() {
     assert_eq!(standing.goes_on(), chain);
 }
 
+/// The event keeps its low id at the commit, as it does if the other writer has not committed yet.
 fn insert_uncommitted(client: &mut Client, event_type: &str) -> i64 {
-    client.batch_execute("begin").unwrap();
+    client.batch_execute("begin; set local outboxd.keep_ids = 'on'").unwrap();
     insert_chain(client, event_type, Some("k"), 1)[0]
 }
 

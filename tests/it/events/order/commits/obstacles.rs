@@ -98,6 +98,15 @@ fn the_lock_stays_beside_an_obstacle_only_while_events_have_keys() {
     }
 }
 
+#[test]
+fn the_printed_sql_accepts_an_obstacle_without_keys_in_a_table_outside_the_search_path() {
+    let mut world = World::new();
+    let printed = world.outboxd(&["init", "--print", "--table", "app.events"]).stdout;
+    world.sql(&format!("{printed}; alter table app.events alter id set cache 5; {printed}"));
+    world.sql("select app.events_append('t', '{}', 'k')");
+    assert!(world.client.batch_execute(&printed).is_err());
+}
+
 /// These tests run many commands.
 mod slow {
     use super::*;

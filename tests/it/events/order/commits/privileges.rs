@@ -2,12 +2,13 @@
 
 use super::{append, listed, own_table, plain_race, race, shop, writer};
 use crate::harness::Servers;
+use crate::table::partitioned::layout;
 use crate::table::shapes::init;
 use crate::world::World;
 
-/// Records each role that updates an event.
+/// Records each role that updates an event. Like many a user's trigger, it names a table without its schema.
 const NOTE_ROLE: &str = "create function note_role() returns trigger language plpgsql as
-        'begin insert into public.roles values (current_user); return new; end';
+        'begin insert into roles values (current_user); return new; end';
     create table roles (name text);
     grant all on roles to public;
     create trigger note_role before update on event_outbox for each row execute function note_role()";
@@ -60,4 +61,19 @@ fn the_function_does_nothing_for_another_table() {
     assert_eq!(id, 1);
     slow.batch_execute("commit").unwrap();
     assert_eq!(listed(&mut world, "event_id", "true"), "a b");
+}
+
+#[test]
+fn a_function_or_an_operator_in_the_schema_cannot_take_the_place_of_the_usual_one() {
+    for table in [own_table("serial primary key"), layout().replace("status          text", "status varchar")]
+    {
+        let mut world = shop(&table);
+        world.sql(
+            "create function trap(varchar, varchar) returns bool language sql as 'select 1 / 0 = 1';
+            create operator <> (function = trap, leftarg = varchar, rightarg = varchar);
+            create function concat(varchar) returns text language sql as 'select (1 / 0)::text'",
+        );
+        assert_eq!(plain_race(&mut world), "a b");
+        assert_eq!(race(&mut world, &(append("b", "k") + &append("c", "k")), &append("a", "k")), "a b c");
+    }
 }
