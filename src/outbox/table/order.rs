@@ -92,7 +92,7 @@ pub(super) fn read_findings(
     connection: &mut Connection<'_>,
     definition: &TableDefinition,
 ) -> QueryResult<Vec<Finding>> {
-    let trigger = connection.ask("", |client| Trigger::read(client, &definition.table))?;
+    let trigger = connection.ask_fact(|client| Trigger::read(client, &definition.table))?;
     findings(connection, definition, trigger)
 }
 

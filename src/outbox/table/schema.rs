@@ -244,14 +244,14 @@ impl Init<'_, '_> {
         let relation = self.connection.ask("", |client| Relation::read(client, table));
         let relation = relation.map_err(|error| init_failure(table, &error))?;
         check::refuse(table, relation.finding())?;
+        let trigger = self.connection.ask("", |client| Trigger::read(client, table));
+        let trigger = trigger.map_err(|error| init_failure(table, &error))?;
 
         let mut findings = Vec::new();
         if definition.exists() {
             findings = check::try_writes(self.connection, &definition, &relation)?;
             zones::require_known(self.connection, &definition, database, Age::Unlimited)?;
         }
-        let trigger = self.connection.ask("", |client| Trigger::read(client, table));
-        let trigger = trigger.map_err(|error| init_failure(table, &error))?;
         Ok((definition, Checked { relation, findings, trigger }))
     }
 
