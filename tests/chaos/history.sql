@@ -14,10 +14,8 @@ create table history (
     who        text not null default current_setting('application_name')
 );
 
--- The order trigger's update fires this function too, and has a search path without our tables.
 create function note() returns trigger
 language plpgsql
-set search_path = public
 as $body$
 declare
     operation text := tg_op;
