@@ -46,11 +46,9 @@ fn may_hold_settings(file: &Path) -> bool {
 
 fn problem(subject: &str, file: &Path) -> Problem {
     if File::open(file).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
-        let why = format!(
-            "this user cannot read this file, so it may hold settings, routes and sources that would not apply; \
-             set OUTBOXD_CONFIG=/dev/null to go without a file, or run the command as root with --config {}",
-            file.display()
-        );
+        // The remedy is not to become root, because `sudo` drops the variables that name the user's own servers.
+        let why = "this user cannot read this file, so it may hold settings, routes and sources that would not \
+            apply; name a file of your own with --config, or set OUTBOXD_CONFIG=/dev/null to go without a file";
         return Problem::new(subject, why);
     }
     let file = file.display();

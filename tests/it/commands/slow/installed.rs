@@ -261,6 +261,7 @@ fn a_command_that_is_given_its_urls_stops_if_this_user_cannot_examine_the_file_i
             let output = ends(&etc, 78, &[command], &environment);
             let told = output.stdout + &output.stderr;
             assert!(told.contains("cannot read") && told.contains("OUTBOXD_CONFIG=/dev/null"), "{told}");
+            assert!(!told.contains("as root"), "root would get the service's URLs: {told}");
         }
         assert_eq!(world.count("WAITING"), 1);
         ends(&etc, 0, &["once"], &[&environment[..], &[("OUTBOXD_CONFIG", "/dev/null")]].concat());
