@@ -11,22 +11,25 @@ use std::path::Path;
 
 use super::installed::Service;
 use super::settings::FILE_MAX;
-use crate::config::{Problem, read_text};
+use crate::config::read::Input;
+use crate::config::settings::part;
+use crate::config::{Given, Problem, read_text};
 
 const NAME: &str = "outboxd.toml";
 
 /// Returns the error for a command that names no configuration file, if there is a file that it may have to read.
-/// `uses_package` is true if the command falls back on the package's file.
-pub(super) fn find(etc: &Path, uses_package: bool) -> Option<Problem> {
+/// `uses_package` is true if the command falls back on the package's file. `matters` says whether a file concerns the
+/// command.
+pub(super) fn find(etc: &Path, uses_package: bool, matters: impl Fn(&Path) -> bool) -> Option<Problem> {
     let packaged = Service::Main.file(etc);
     let local = Path::new(NAME);
     let is_local_read = uses_package && local.canonicalize().ok() == packaged.canonicalize().ok();
     // A current folder that this user may not enter is usual after `sudo -u`, and is no sign of a file.
-    if !is_local_read && local.is_file() && may_hold_settings(local) {
+    if !is_local_read && local.is_file() && matters(local) {
         return Some(problem(&format!("{NAME} in the current folder"), local));
     }
     // A container usually has its URLs in variables, and its file at the package's path.
-    if !uses_package && is_file_or_hidden(&packaged) && may_hold_settings(&packaged) {
+    if !uses_package && is_file_or_hidden(&packaged) && matters(&packaged) {
         return Some(problem(&packaged.to_string_lossy(), &packaged));
     }
     None
@@ -39,9 +42,21 @@ fn is_file_or_hidden(file: &Path) -> bool {
 
 /// Returns whether a file has more than comments, which are all that the package's own file has. A file that cannot be
 /// read may hold anything.
-fn may_hold_settings(file: &Path) -> bool {
+pub(super) fn may_hold_settings(file: &Path) -> bool {
     let is_comment = |line: &str| line.trim().is_empty() || line.trim_start().starts_with('#');
     !read_text(file, FILE_MAX).is_ok_and(|text| text.lines().all(is_comment))
+}
+
+/// Returns whether `init --print` may write other SQL with this file than with the `given` settings alone.
+pub(super) fn may_change_sql(file: &Path, given: &[Given]) -> bool {
+    let printed = |input: &Input| {
+        let database = input.for_database(part::PRINTED_SQL).ok()?;
+        Some((database.table, database.time_zone))
+    };
+    let mut input = Input::new(given, &[]);
+    let without_file = printed(&input);
+    let is_read = read_text(file, FILE_MAX).is_ok_and(|text| input.add_toml(&text, NAME).is_ok());
+    !is_read || printed(&input) != without_file
 }
 
 fn problem(subject: &str, file: &Path) -> Problem {

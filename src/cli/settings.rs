@@ -9,7 +9,7 @@ use clap::{ArgMatches, Command};
 
 use super::empty_variables;
 use super::environment::{Environment, variable};
-use super::ignored_file;
+use super::ignored_file::{self, may_change_sql, may_hold_settings};
 use super::installed::{self, ETC, Service};
 use super::invocation::{self, Process};
 use super::logging;
@@ -114,7 +114,15 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
 
     if uses_outbox(command, matches) {
         if file.is_none() {
-            gathered.problems.extend(ignored_file::find(etc, names_no_server));
+            let only_prints = command.get_name() == "init" && matches.get_flag("print");
+            let matters = |file: &Path| {
+                if only_prints {
+                    may_change_sql(file, &gathered.input.given)
+                } else {
+                    may_hold_settings(file)
+                }
+            };
+            gathered.problems.extend(ignored_file::find(etc, names_no_server, matters));
         }
         gathered.problems.extend(mangled::find(&gathered.input));
     }

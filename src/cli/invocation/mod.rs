@@ -85,7 +85,8 @@ impl Process<'_> {
     /// an unrelated `outboxd.toml` stop it. The flag is always repeated, and the variable only beside such a file.
     fn repeats_no_file(&self, names_server: bool) -> bool {
         self.named_file().is_some_and(|file| file == Path::new(NO_FILE))
-            && (self.matches.contains_id("config") || ignored_file::find(self.etc, !names_server).is_some())
+            && (self.matches.contains_id("config")
+                || ignored_file::find(self.etc, !names_server, ignored_file::may_hold_settings).is_some())
     }
 
     /// Returns the flag that repeats a setting. A URL from the environment is not repeated. A flag whose value may be

@@ -144,6 +144,7 @@ pub(crate) mod part {
         "open_timeout",
         "claim_max_idle",
     ];
+    pub(crate) const PRINTED_SQL: &[&str] = &["table", "time_zone"];
     pub(crate) const CLAIM: &[&str] =
         &["min_age", "max_age", "batch_rows", "batch_bytes", "payload_max", "max_failures", "on_dead"];
     pub(crate) const BROKER: &[&str] = &[

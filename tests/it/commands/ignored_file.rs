@@ -52,3 +52,32 @@ fn a_command_that_was_printed_without_a_file_works_beside_an_unrelated_one() {
         assert_eq!((pasted.code, world.count("SKIPPED")), (Some(0), 1), "{shown}: {pasted:?}");
     }
 }
+
+#[test]
+fn init_print_stops_only_for_a_file_that_may_change_its_sql() {
+    let (world, folder) = (World::new(), Folder::new());
+    for (file, flags, code) in [
+        ("interval = '1s'", "", 0),
+        ("table = 'event_outbox'", "", 0),
+        ("table = 'mails'", "--table events", 0),
+        ("table = 'mails'", "", 78),
+        ("time_zone = 'Asia/Tokyo'", "", 78),
+        ("tabel = 'mails'", "", 78),
+        ("table = mails'", "", 78),
+    ] {
+        folder.write("outboxd.toml", file);
+        let output = run_in(&folder, &world, &format!("init --print {flags}"), "");
+        assert_eq!((output.code, output.stdout.is_empty()), (Some(code), code != 0), "{file}: {output:?}");
+    }
+}
+
+#[test]
+fn no_recipe_writes_the_printed_sql_to_a_file_before_outboxd_has_succeeded() {
+    for page in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/docs")).unwrap() {
+        let text = std::fs::read_to_string(page.unwrap().path()).unwrap_or_default();
+        for line in text.lines() {
+            let Some((_, rest)) = line.split_once("outboxd init --print") else { continue };
+            assert!(line.starts_with("sql=$(") || !(rest.contains('>') || rest.starts_with(')')), "{line}");
+        }
+    }
+}
