@@ -154,7 +154,7 @@ impl Store for Claimer {
     }
 
     fn withdraw(&mut self) {
-        self.outbox.pool.withdraw();
+        self.outbox.close_sessions();
     }
 
     fn take_peers(&mut self) -> Option<Peers> {

@@ -43,6 +43,11 @@ impl Outbox {
         Ok(result)
     }
 
+    /// Closes all sessions. A login that hangs is kept, so that the next call resumes it and does not add another.
+    pub(crate) fn close_sessions(&mut self) {
+        self.pool.withdraw();
+    }
+
     /// Runs a question, which only reads, within the session's time limits.
     pub(crate) fn ask<T: Send + 'static>(
         &mut self,

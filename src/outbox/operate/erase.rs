@@ -76,13 +76,14 @@ pub(crate) fn secret_index(outbox: &mut Outbox) -> Result<SecretIndex> {
 /// how many it has erased.
 ///
 /// # Errors
-/// Fails if the table lacks the index or the role a privilege. If the table rejects some rows, the others are
-/// erased first.
+/// Fails if the table lacks the index, if the role lacks a privilege, or if commits hang. If the table rejects some
+/// rows, the others are erased first.
 pub(crate) fn erase(outbox: &mut Outbox, is_cancelled: impl Fn() -> bool) -> Result<u64> {
     if secret_index(outbox)? == SecretIndex::Missing {
         let what = format!("table {} lacks the index of secret events", outbox.table());
         return Err(Error::new(Kind::Configuration, what).with_remedy(build_index(outbox.table())));
     }
+    outbox.with_session(|pooled| pooled.session.ensure_writable())?;
 
     let mut erased = 0;
     let mut rejected = Vec::new();

@@ -41,6 +41,7 @@ impl Eraser {
 
     fn run(&mut self, settings: &Settings, cues: &Cues, ended: &Receiver<()>) {
         let has_ended = || ended.try_recv() == Err(TryRecvError::Disconnected);
+        let mut outbox = Outbox::with(settings);
         loop {
             let cue = select! {
                 recv(cues.receiver) -> cue => cue.ok(),
@@ -48,8 +49,9 @@ impl Eraser {
             };
             let Some(cue) = cue else { return };
 
+            let result = pass(&mut outbox, cue, has_ended);
             // The session ends with the pass, so that it takes no connection from the relay for long.
-            let result = pass(&mut Outbox::with(settings), cue, has_ended);
+            outbox.close_sessions();
             // The next secret event may be finished by another process, while this relay sleeps.
             if result != Ok(None) {
                 cues.give(Cue::Secrets);

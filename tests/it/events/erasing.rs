@@ -5,7 +5,7 @@ use std::time::Duration;
 use outboxd::relay::{Relay, Stop};
 use serde_json::{Value, json};
 
-use crate::harness::{Output, Proc, Servers, wait_until};
+use crate::harness::{Direction, Output, Proc, Servers, wait_until};
 use crate::table::partitioned::layout;
 use crate::world::{DEADLINE, OUTBOXD, World, init, servers_env};
 
@@ -349,6 +349,27 @@ mod slow {
         let _relay = world.start(&["--interval", "1h"]);
         wait_until_erased(&mut world);
         write(&mut world, "second", "SKIPPED", MARK, "null");
+        wait_until_erased(&mut world);
+    }
+
+    #[test]
+    fn the_eraser_adds_no_login_while_one_hangs_and_erases_afterwards() {
+        let mut world = routed(World::new());
+        write(&mut world, "first", "SKIPPED", MARK, "null");
+        let proxy = world.proxy_database();
+        let mut relay = world.start(&["--interval", "1s", "--open-timeout", "1s"]);
+        wait_until_erased(&mut world);
+
+        proxy.stall(Direction::ToClient);
+        proxy.reset();
+        relay.wait_for_line("cannot erase secret events", DEADLINE);
+        let logins = proxy.accepted();
+        // Four more passes fall into this time. The relay and the eraser may each replace a login that is overdue.
+        std::thread::sleep(Duration::from_secs(26));
+        assert!(proxy.accepted() <= logins + 2, "{logins} logins became {}", proxy.accepted());
+
+        write(&mut world, "second", "SKIPPED", MARK, "null");
+        proxy.heal();
         wait_until_erased(&mut world);
     }
 }

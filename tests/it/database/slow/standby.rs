@@ -48,3 +48,30 @@ fn relays_claim_nothing_while_a_commit_waits_for_a_synchronous_standby() {
     world.wait_for_published_by(&relay, 2);
     assert_eq!(world.arrivals(&queue).len(), 2);
 }
+
+#[test]
+fn the_eraser_adds_no_commit_while_one_waits_for_a_synchronous_standby() {
+    let server = Postgres::start(&PostgresOptions::default());
+    let mut world = World::on(server.database_from("outbox", init), amqp_url());
+    world.sql("set synchronous_commit = local");
+    world.insert_with("t", "token", "status, headers", r#"'SKIPPED', '{"x-outboxd-secret": true}'"#);
+    server.set_synchronous_standby_names("gone");
+    // This session stands for an earlier pass. Its commit counts as hanging once it has waited for ten seconds.
+    let mut earlier = world.database.connect();
+    earlier.batch_execute("set application_name = outboxd").unwrap();
+    let writing = std::thread::spawn(move || earlier.batch_execute("create table waits ()"));
+    let sql = "select count(*) from pg_stat_activity where wait_event = 'SyncRep' and query_start < now() - interval '10s'";
+    wait_until("the commit hangs", DEADLINE, || {
+        (world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0) == 1).then_some(())
+    });
+    let mut relay = world.start(&RUN);
+    relay.wait_for_line("cannot erase secret events", DEADLINE);
+    assert_eq!(waiting_commits(&mut world), 1, "{relay}");
+
+    server.set_synchronous_standby_names("");
+    writing.join().unwrap().unwrap();
+    let sql = "select payload <> 'token' from event_outbox";
+    wait_until("the event is erased", DEADLINE, || {
+        world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0).then_some(())
+    });
+}
