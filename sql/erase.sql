@@ -19,7 +19,8 @@ order by outbox.id + 0
 limit $rows_max
 
 -- name: erase
--- Empties the payloads, and renames the mark in the text of the headers, which keeps the other headers as they were written.
+-- Replaces each payload by JSON's null, because an application may cast a text column to JSON, even in an index.
+-- Renames the mark in the text of the headers, which keeps the other headers as they were written.
 -- The lock tests the row again, so an event that an operator has just retried keeps its payload. A row that another
 -- session has locked is left for the next pass.
 -- Locks: the rows, until the commit.
@@ -27,7 +28,7 @@ limit $rows_max
 -- $last_id int8
 -- $rows_max int8
 update {table}
-set payload = {empty_payload},
+set payload = 'null',
     headers = regexp_replace(
         headers::text collate "C", E'(?<!\\\\)"x[-_]outboxd[-_]secret"(?=\\s*:)', '"x-outboxd-erased"', 'gi'
     )::json

@@ -192,5 +192,5 @@ pub(crate) fn build_index(table: &TableName) -> Remedy {
 /// The server's own message is left out, because a trigger may quote the payload in it.
 fn rejection(row: i64) -> Error {
     Error::new(Kind::Configuration, format!("the table rejects the update of row {row}"))
-        .with_remedy("PostgreSQL's log names the trigger or constraint, which must allow an empty payload")
+        .with_remedy("PostgreSQL's log names the trigger or constraint, which must allow the payload 'null'")
 }

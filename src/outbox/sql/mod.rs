@@ -53,8 +53,6 @@ const PARTS: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
 pub(crate) struct Capabilities {
     /// A SQL expression for the payload, whose `octet_length` is the size of the published message body.
     pub(super) payload_text: &'static str,
-    /// A SQL literal for the payload of an erased event.
-    pub(super) empty_payload: &'static str,
     /// The maximum number of characters that `last_error` can store.
     pub(super) last_error_max: usize,
     /// True if the table allows duplicate or null ids.
@@ -108,7 +106,6 @@ impl Default for Capabilities {
     fn default() -> Self {
         Self {
             payload_text: "payload",
-            empty_payload: "''",
             last_error_max: 1 << 30,
             loose_ids: false,
             has_id_index: true,
@@ -142,7 +139,6 @@ impl Statements {
             ("replays", quoted_replays(&database.table)),
             ("holding", holding(on_dead).into()),
             ("payload_text", capabilities.payload_text.into()),
-            ("empty_payload", capabilities.empty_payload.into()),
             ("last_error_max", capabilities.last_error_max.to_string()),
             ("loose_ids", capabilities.loose_ids.to_string()),
             ("has_due_indexes", capabilities.has_due_indexes.to_string()),

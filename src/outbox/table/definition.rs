@@ -62,16 +62,13 @@ pub(crate) struct PayloadType {
     as_text: &'static str,
     /// An SQL expression that converts an appended text payload to the column's type.
     pub(crate) of_text: &'static str,
-    /// An SQL literal for the emptiest value of the type.
-    empty: &'static str,
 }
 
 impl PayloadType {
-    pub(crate) const TEXT: Self = Self { name: "text", as_text: "payload", of_text: "payload", empty: "''" };
+    pub(crate) const TEXT: Self = Self { name: "text", as_text: "payload", of_text: "payload" };
     pub(crate) const BYTEA: Self =
         Self { name: "bytea", of_text: "convert_to(payload, 'UTF8')", ..Self::TEXT };
-    const JSON: Self =
-        Self { name: "json", as_text: "payload::text", of_text: "payload::json", empty: "'null'" };
+    const JSON: Self = Self { name: "json", as_text: "payload::text", of_text: "payload::json" };
     const JSONB: Self = Self { name: "jsonb", of_text: "payload::jsonb", ..Self::JSON };
 }
 
@@ -252,7 +249,6 @@ impl TableDefinition {
         let rounding = |name| self.column(name).map_or(Duration::ZERO, Column::rounding);
         Capabilities {
             payload_text: self.payload().as_text,
-            empty_payload: self.payload().empty,
             last_error_max: self.last_error_max(),
             loose_ids: id.is_some_and(Column::has_loose_ids),
             // Each partition may have an index of its own. If one lacks it, `check` says so.

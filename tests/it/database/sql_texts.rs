@@ -25,7 +25,6 @@ const SAMPLES: Texts = &[
     ("created_at_rounding", "0.5"),
     ("default", "'NEW'"),
     ("direction", "asc"),
-    ("empty_payload", "''"),
     ("ends", "{recent}"),
     ("few_events", "64"),
     ("first", "1 as n"),

@@ -116,11 +116,10 @@ fn an_erased_event_that_is_set_to_waiting_becomes_dead_unsent() {
 }
 
 #[test]
-fn each_type_of_payload_is_emptied_and_the_other_headers_stay() {
+fn each_type_of_payload_becomes_null_and_the_other_headers_stay() {
     let mut world = routed(World::new());
-    for (kind, empty) in
-        [("varchar(9)", ""), ("json", "null"), ("jsonb", "null"), ("text", ""), ("bytea", "\\x")]
-    {
+    for kind in ["varchar(9)", "json", "jsonb", "text", "bytea"] {
+        let erased = if kind == "bytea" { "\\x6e756c6c" } else { "null" };
         world.sql("delete from event_outbox");
         world.sql(&format!("alter table event_outbox alter payload type {kind} using payload::text::{kind}"));
         write(&mut world, kind, "WAITING", r#"'{"x-outboxd-secret": 1, "a": "x-outboxd-secret"}'"#, "null");
@@ -128,8 +127,17 @@ fn each_type_of_payload_is_emptied_and_the_other_headers_stay() {
         let row =
             world.client.query_one("select payload::text, headers::text from event_outbox", &[]).unwrap();
         let headers: Value = serde_json::from_str(row.get(1)).unwrap();
-        assert_eq!((row.get(0), headers), (empty, json!({"x-outboxd-erased": 1, "a": "x-outboxd-secret"})));
+        assert_eq!((row.get(0), headers), (erased, json!({"x-outboxd-erased": 1, "a": "x-outboxd-secret"})));
     }
+}
+
+#[test]
+fn an_index_that_casts_the_payload_to_json_does_not_stop_the_erasing() {
+    let mut world = routed(World::new());
+    world.sql("create index on event_outbox ((payload::jsonb ->> 'customer'))");
+    write(&mut world, "e", "SKIPPED", MARK, "null");
+    world.once(&[], 0);
+    assert_eq!(kept(&mut world), [""; 0]);
 }
 
 #[test]
