@@ -9,11 +9,10 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::cli::layout::Line;
 use crate::cli::print;
-use crate::diagnosis;
 use crate::error::Error;
 use crate::outbox::operate::SKIPPABLE;
 use crate::outbox::{self, Changes, Filter, Outbox, Status};
-use crate::source::Counting;
+use crate::source::{self, Counting};
 
 const RELAYS_GO_ON: &str =
     "Relays go on sending while skip runs. Stop them first if no selected event may be sent.";
@@ -135,11 +134,12 @@ fn rows_in_sources(outbox: &mut Outbox, filter: &Filter) -> Result<Vec<String>, 
 
     let counting = filter.older_than.map_or(Counting::Pending, Counting::PendingAndLate);
     let mut sentences = Vec::new();
-    for survey in diagnosis::sources::survey(outbox, counting)? {
+    let sources = Vec::from_iter(outbox.config.sources.iter().map(|source| filter.narrow(source)));
+    for survey in source::survey(outbox, &sources, counting)? {
         let rows = match survey.pending {
             _ if filter.older_than.is_some() && survey.late == Some(0) => continue,
             Some(0) => continue,
-            Some(count) => format!("the pending rows of source {} ({count})", survey.name),
+            Some(count) => format!("the matching pending rows of source {} ({count})", survey.name),
             None => format!("any pending rows of source {}, which could not be counted", survey.name),
         };
         sentences.push(format!(

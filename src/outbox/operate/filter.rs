@@ -3,9 +3,11 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::config::Source;
 use crate::event::Reason;
 use crate::event::last_error::{MARKS, RESENT, RETRIED, UNCONFIRMED, reason_named};
 use crate::route::Pattern;
+use crate::text::quote_literal;
 
 use crate::outbox::sql::{Values, seconds, values};
 
@@ -167,6 +169,26 @@ impl Filter {
         let requested = if self.statuses.is_empty() { usual } else { &self.statuses };
         let statuses: Vec<_> = requested.iter().copied().filter(|status| taken.contains(status)).collect();
         (!statuses.is_empty()).then(|| Self { statuses, ..self.clone() })
+    }
+
+    /// Returns a copy of `source` in which a row is pending only if its event would have this filter's key and type.
+    pub(crate) fn narrow(&self, source: &Source) -> Source {
+        // The line break ends a comment in the user's SQL.
+        let sql = |key| format!("({}\n)", source.get(key).unwrap_or("null"));
+        let mut conditions = vec![sql("pending")];
+        if let Some(key) = &self.ordering_key {
+            conditions.push(format!("{}::text = {}", sql("ordering_key"), quote_literal(key)));
+        }
+        if !self.event_types.is_empty() {
+            let patterns =
+                Vec::from_iter(self.event_types.iter().map(|pattern| quote_literal(&like(pattern))));
+            conditions.push(format!(
+                r#"{}::text collate "C" like any(array[{}])"#,
+                sql("event_type"),
+                patterns.join(", ")
+            ));
+        }
+        source.clone().pending(conditions.join(" and "))
     }
 
     /// Returns the smallest index that covers all matching rows.

@@ -380,14 +380,24 @@ fn a_skip_by_filter_exits_with_75_only_while_a_source_has_pending_rows_that_it_m
     assert_eq!((quiet.code, quiet.stderr.as_str()), (Some(0), ""));
 
     app.insert("bad", "{}");
-    app.sql("insert into app (body) values ('x')");
-    for flags in [&["1"][..], &["--status", "dead"], &["--cause", "unroutable"]] {
+    app.sql("insert into app (body, key) values ('x', 'it''s $1'), ('y', null)");
+    for flags in [
+        &["1"][..],
+        &["--status", "dead"],
+        &["--cause", "unroutable"],
+        &["--type", "bad"],
+        &["--key", "other"],
+    ] {
         let quiet = skip(&app, flags);
         assert_eq!((quiet.code, quiet.stderr.as_str()), (Some(0), ""), "{flags:?}");
     }
-    let output = skip(&app, &["--type", "bad"]);
-    assert_eq!(output.code, Some(75), "{output:?}");
-    says(&output.stderr, &["the pending rows of source app (1)"]);
+    for (flags, rows) in
+        [(&["--all"][..], 2), (&["--type", &app.queue], 2), (&["--type", "*", "--key", "it's $1"], 1)]
+    {
+        let output = skip(&app, flags);
+        assert_eq!(output.code, Some(75), "{output:?}");
+        says(&output.stderr, &[&format!("pending rows of source app ({rows})")]);
+    }
 }
 
 /// These tests take several seconds each.
