@@ -44,6 +44,29 @@ fn purge_deletes_old_finished_events_and_dead_ones_only_on_request() {
 }
 
 #[test]
+fn purge_fails_for_a_locked_event_only_if_that_event_is_still_there_at_a_second_look() {
+    let mut world = World::new();
+    let locked = write(&mut world, PUBLISHED);
+    world.sql(
+        "create function hold() returns trigger language plpgsql set lock_timeout = 0 as
+             'begin perform pg_advisory_xact_lock(1); return old; end';
+         create trigger hold before delete on event_outbox for each row execute function hold()",
+    );
+    // This session stands for another purge.
+    let mut other = world.database.connect();
+    other.batch_execute(&format!("begin; delete from event_outbox where id = {locked}")).unwrap();
+    assert!(leaves(&world, &["purge", "--older-than", "1s"]).starts_with("purged 0 events\n"));
+
+    write(&mut world, PUBLISHED);
+    let url = world.database.url.clone();
+    let purge = thread::spawn(move || outboxd_on(&url, &["purge", "--older-than", "1s"]));
+    world.wait_for_held_settle();
+    other.batch_execute("commit").unwrap();
+    let output = purge.join().unwrap();
+    assert!(output.code == Some(0) && output.stdout.starts_with("purged 1 event\n"), "{output:?}");
+}
+
+#[test]
 fn purge_counts_age_from_when_an_event_ended_and_not_from_its_creation() {
     let mut world = World::new();
     let cases = [
