@@ -55,24 +55,13 @@ from (
     limit $rows_max
 ) as erasable
 
--- name: roles
--- Returns whether this role may erase, and whether a relay with another role seems to do it. The table's owner and the
--- superusers always could, so they count only while outboxd has a session of theirs.
+-- name: privilege
+-- Returns this role's name, and whether it may erase.
 -- Reads the catalog only.
 -- $table text: the table's quoted name
 select
     current_user::text as role,
-    bool_or(rolname = current_user) is true as may_erase,
-    bool_or(
-        rolcanlogin and not pg_has_role(pg_roles.oid, relowner, 'usage')
-        or pg_roles.oid in (
-            select usesysid from pg_stat_activity where datname = current_database() and application_name like 'outboxd%'
-        )
-    ) is true as has_eraser
-from pg_class, pg_roles
-where pg_class.oid = to_regclass($table)
-    and has_column_privilege(pg_roles.oid, pg_class.oid, 'payload', 'update')
-    and has_column_privilege(pg_roles.oid, pg_class.oid, 'headers', 'update')
+    has_column_privilege($table, 'payload', 'update') and has_column_privilege($table, 'headers', 'update') as may_erase
 
 -- name: among_unfinished
 -- Looks for a secret event among the newest unfinished ones, in a table without the index of secret events.

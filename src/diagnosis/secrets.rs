@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
-use crate::error::{Kind, Result, Server};
 use crate::outbox::Outbox;
 use crate::outbox::operate::erase;
 use crate::outbox::operate::erase::{Unerased, build_index, grant};
@@ -12,7 +12,8 @@ use crate::text::{self, quote_identifier};
 
 pub(super) const ITEM: &str = "unerased";
 
-/// Returns an error finding if a secret event keeps its payload. See [`Outbox::unerased`] for the parameters.
+/// Returns an error finding if a secret event keeps its payload, or a warning if it would with this role as the relay's.
+/// See [`erase::unerased`] for the parameters.
 pub(super) fn unerased(
     outbox: &mut Outbox,
     late_after: Duration,
@@ -20,19 +21,17 @@ pub(super) fn unerased(
 ) -> Result<Option<Finding>> {
     let Some(unerased) = erase::unerased(outbox, late_after, reads_partitions)? else { return Ok(None) };
     let table = outbox.table();
-    let (kind, text, remedy) = match unerased {
+    let is_certain = !matches!(unerased, Unerased::NoGrant { .. });
+    let (text, remedy) = match unerased {
         Unerased::NoIndex { row } => (
-            Kind::Configuration,
             format!("no relay can erase the secret event in row {row}, because table {table} lacks an index"),
             build_index(table),
         ),
         Unerased::NoGrant { row, role } => (
-            Kind::Denied(Server::Database),
             format!("the secret event in row {row} was published, and role {role} may not erase it"),
             Remedy::step("if the relay logs in as this role, run:", grant(table, &quote_identifier(&role))),
         ),
         Unerased::Late { row } => (
-            Kind::Configuration,
             format!(
                 "the secret event in row {row} still has its payload, over {} after it was finished",
                 text::age(late_after)
@@ -44,5 +43,5 @@ pub(super) fn unerased(
             ),
         ),
     };
-    Ok(Some(Finding::error(ITEM, kind, text).with_remedy(remedy)))
+    Ok(Some(Finding::warning(ITEM, text, remedy).fatal_if(is_certain)))
 }

@@ -115,7 +115,8 @@ fn check_database(
     }
     findings.extend(alerts::of_hidden_rows(&facts, table));
     findings.extend(alerts::of_events(&facts, late_after, settings));
-    findings.extend(secrets::unerased(outbox, late_after, false)?);
+    // The role that watches need not be the relay's, so its own privileges raise no alert.
+    findings.extend(secrets::unerased(outbox, late_after, false)?.filter(Finding::is_error));
     for finding in order::errors(outbox)? {
         findings.push(alerts::pointing_to_check(finding.item, finding, table));
     }

@@ -57,7 +57,8 @@ pub(crate) enum Unerased {
     NoIndex {
         row: i64,
     },
-    /// The role has published the event, as far as anybody can tell, and may not erase it.
+    /// The event was published, and is not late yet. The role that has looked may not erase it, but need not be the
+    /// relay's.
     NoGrant {
         row: i64,
         role: String,
@@ -118,9 +119,10 @@ fn erase_rows(outbox: &mut Outbox, rows: &[i64], rejected: &mut Vec<i64>) -> Res
     match read_rows(outbox, rows, query, |_| Ok(1), set_aside) {
         Ok(counts) => Ok(counts.iter().sum()),
         Err(error) if matches!(error.kind(), Kind::Denied(_)) => {
-            let Roles { role, may_erase, .. } = roles(outbox)?;
-            let remedy = Remedy::step("run:", grant(outbox.table(), &quote_identifier(&role)));
-            Err(if_denied(error, (!may_erase).then_some(remedy)))
+            let role = role_without_grant(outbox)?;
+            let remedy =
+                role.map(|role| Remedy::step("run:", grant(outbox.table(), &quote_identifier(&role))));
+            Err(if_denied(error, remedy))
         }
         Err(error) => Err(error),
     }
@@ -156,28 +158,18 @@ pub(crate) fn unerased(
 fn overdue(outbox: &mut Outbox, late_after: Duration) -> Result<Option<Unerased>> {
     let parameters = values![rows_max = SAMPLE_ROWS, age = sql::seconds(late_after), began = outbox.now()?];
     let found = Query::new("looking for secret events", sql::erase::OVERDUE, parameters).row(outbox)?;
-    // The roles of the relay and of the people on call have the same grants otherwise. So a role is blamed only if
-    // an event was published, and no other role seems to erase.
-    if let Some(row) = found.get("sent")? {
-        let Roles { role, may_erase, has_eraser } = roles(outbox)?;
-        if !may_erase && !has_eraser {
-            return Ok(Some(Unerased::NoGrant { row, role }));
-        }
+    if let Some(row) = found.get("late")? {
+        return Ok(Some(Unerased::Late { row }));
     }
-    Ok(found.get::<Option<i64>>("late")?.map(|row| Unerased::Late { row }))
+    let Some(row) = found.get("sent")? else { return Ok(None) };
+    Ok(role_without_grant(outbox)?.map(|role| Unerased::NoGrant { row, role }))
 }
 
-fn roles(outbox: &mut Outbox) -> Result<Roles> {
+/// Returns the name of the session's role, if that role may not erase.
+fn role_without_grant(outbox: &mut Outbox) -> Result<Option<String>> {
     let table = quoted_table(outbox.table());
-    let row = read_fact(outbox, "reading the roles' privileges", sql::erase::ROLES, values![table])?;
-    Ok(Roles { role: row.get("role")?, may_erase: row.get("may_erase")?, has_eraser: row.get("has_eraser")? })
-}
-
-/// The result of `sql::erase::ROLES`.
-struct Roles {
-    role: String,
-    may_erase: bool,
-    has_eraser: bool,
+    let row = read_fact(outbox, "reading the role's privileges", sql::erase::PRIVILEGE, values![table])?;
+    if row.get("may_erase")? { Ok(None) } else { row.get("role") }
 }
 
 /// Returns the statement that lets a role erase. The role's name must be quoted.

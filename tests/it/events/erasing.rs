@@ -234,10 +234,15 @@ fn a_relay_without_the_grant_publishes_and_is_reported_until_it_has_it() {
     assert!(once.code == Some(0) && once.stderr.contains("grant update (payload, headers)"), "{once:?}");
     assert_eq!(world.published(), 1);
     let grant = format!("grant update (payload, headers) on \"event_outbox\" to \"{}\"", relay.name);
-    assert_reported(&world, &relay.url, &grant, 77);
+    let check = run_as(&world, &relay.url, &["check"]);
+    assert!(check.stdout.contains(&grant), "{check:?}");
+    // Until the event is late, a relay with another role may yet erase it.
+    let alerts = run_as(&world, &on_call.url, &["alerts"]);
+    assert_eq!((alerts.code, &*alerts.stdout), (Some(0), ""));
+    world.sql(&format!("update event_outbox set published_at = {PAST}, last_retried_at = {PAST}"));
+    assert_reported(&world, &on_call.url, "grant update (payload, headers)", 78);
 
     world.sql(&grant);
-    assert_quiet(&world, &on_call.url);
     assert_eq!(run_as(&world, &relay.url, &["once"]).code, Some(0));
     assert_eq!(kept(&mut world), [""; 0]);
     assert_quiet(&world, &relay.url);
