@@ -27,7 +27,7 @@ pub(crate) const OTHER_ROUTES: &str = "other_routes";
 pub(crate) const STAND_BY: &str = "stand_by";
 
 const ONE_BROKER: &str = "correct DATABASE_URL or AMQP_URL; to move to a new broker, first stop all relays of the \
-    old one; to publish to two brokers, see docs/scaling.md";
+    old one; if the cluster was renamed, restart them; to publish to two brokers, see docs/scaling.md";
 const ONE_CONFIGURATION: &str = "if you have just changed the routes, restart the other relays; otherwise put all \
     sources and routes into one configuration, or give each relay its own outbox with the setting table";
 
@@ -89,8 +89,14 @@ impl OtherBroker {
 
     /// Returns the warning of a newcomer that waits.
     pub(crate) fn standing_by(&self) -> Finding {
-        let text = format!("this relay stands by until the other one is gone: {}", self.text);
-        Finding::warning(STAND_BY, text, self.remedy())
+        let text = format!(
+            "this relay stands by until the other one is gone, even if that one cannot publish: {}",
+            self.text
+        );
+        let remedy = self
+            .remedy()
+            .then("if the other relay's machine is gone, end that session with pg_terminate_backend");
+        Finding::warning(STAND_BY, text, remedy)
     }
 
     /// Returns the reason why a relay that works too splits the events.
@@ -105,8 +111,10 @@ impl OtherBroker {
 
 fn name_the_cluster() -> Remedy {
     let command = ShellCommand::new("rabbitmqctl set_cluster_name NAME");
-    Remedy::step("if these are nodes of one cluster, give the cluster a name with:", command)
-        .then("then restart the relays; otherwise stop the relay that has the wrong DATABASE_URL or AMQP_URL")
+    Remedy::step("if these are nodes of one cluster without a name, give it one with:", command).then(
+        "then, or if the cluster was renamed, restart the relays; otherwise stop the relay that has the wrong \
+         DATABASE_URL or AMQP_URL",
+    )
 }
 
 /// The ways in which the brokers of two relays can differ, from the least serious one.
@@ -127,12 +135,15 @@ fn difference(connected_to: &ConnectedNode, other: Likeness) -> Option<Differenc
     if other.same_cluster() {
         return None;
     }
-    if is_named(connected_to) && other.same_naming() {
+    let are_named = is_named(connected_to) && other.same_naming();
+    if are_named && !other.same_hosts() {
         return Some(Difference::Cluster);
     }
+    // Two names at the same hosts may be those of one cluster, which an import of definitions has renamed.
+    let is_in_doubt = are_named || !other.same_hosts();
     // A relay must not stand by for stage 1, which has no routes, because nobody would send the events that stage 1
     // leaves. In this doubt, stage 1 yields instead.
-    (!other.same_hosts() && other.has_routes()).then_some(Difference::PossiblyCluster)
+    (is_in_doubt && other.has_routes()).then_some(Difference::PossiblyCluster)
 }
 
 /// Returns every likeness with which a working relay keeps a newcomer from working.
@@ -290,7 +301,9 @@ mod tests {
         for (ours, theirs, expected) in [
             (("a/v", "shop"), ("b/v", "shop"), None),
             (("a/v", "shop"), ("a/w", "shop"), Some(true)),
-            (("a", "shop"), ("a", "test"), Some(true)),
+            (("a", "shop"), ("b", "test"), Some(true)),
+            (("localhost", "shop"), ("localhost", "test"), Some(true)),
+            (("a", "shop"), ("a", "test"), Some(false)),
             (("a", "rabbit@a"), ("proxy", "rabbit@a"), None),
             (("a,b", "rabbit@a"), ("b,a", "rabbit@b"), None),
             (("balancer", "shop"), ("balancer", "rabbit@b"), None),

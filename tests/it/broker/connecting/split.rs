@@ -64,7 +64,8 @@ fn play_doubtful_relay(world: &mut World) {
 fn start_standing_by(world: &World) -> (Proc, SocketAddr) {
     let mut relay = world.start(&["--metrics-addr", "127.0.0.1:0", "--interval", "1s", "--retention", "1h"]);
     let page = address(&mut relay);
-    relay.wait_for_line("this relay stands by", DEADLINE);
+    let line = relay.wait_for_line("this relay stands by", DEADLINE);
+    assert!(line.contains("cannot publish") && line.contains("pg_terminate_backend"), "{line}");
     (relay, page)
 }
 
