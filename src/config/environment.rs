@@ -2,6 +2,7 @@
 //! library that reads the environment.
 
 use std::env;
+use std::path::Path;
 
 use super::Database;
 use super::libpq::{DEMANDING_VARIABLES, HOME_CRL, HOME_ROOT};
@@ -20,6 +21,11 @@ pub(crate) fn home_files() -> Vec<Given> {
         path.exists().then(|| given(name, &path.to_string_lossy()))
     };
     [HOME_ROOT, HOME_CRL].into_iter().filter_map(existing).collect()
+}
+
+/// Returns whether a file that a variable names certainly does not exist.
+pub(super) fn is_missing(path: &str) -> bool {
+    matches!(Path::new(path).try_exists(), Ok(false))
 }
 
 /// Returns the path of the home folder's file of CAs, if sessions with this database are verified against that file.

@@ -283,10 +283,19 @@ fn hostaddr_beside_a_socket_directory_uses_tls_if_the_url_requires_it() {
 #[test]
 fn a_socket_directory_without_hostaddr_uses_no_tls() {
     // A session that tries TLS fails on these files.
-    let missing = [("PGSSLCERT", "/nowhere/c"), ("PGSSLKEY", "/nowhere/k")];
+    let unusable = [("PGSSLCERT", "/dev/null"), ("PGSSLKEY", "/dev/null")];
     for parameters in ["hostaddr=127.0.0.1 sslmode=disable", "sslmode=require", "sslmode=verify-full"] {
-        right().enqueue_beside_pghost(&format!("user=postgres {parameters}"), &missing, 0);
+        right().enqueue_beside_pghost(&format!("user=postgres {parameters}"), &unusable, 0);
     }
+}
+
+#[test]
+fn a_missing_client_certificate_is_an_error_in_the_url_but_not_in_pgsslcert() {
+    let app = format!("hostaddr=127.0.0.1 user=app password={PASSWORD} sslmode=require");
+    right().enqueue_beside_pghost(&app, &[("PGSSLCERT", "/nowhere/c"), ("PGSSLKEY", "/nowhere/k")], 0);
+    right().enqueue_beside_pghost(&app, &[("PGSSLCERT", "/nowhere/c")], 0);
+    right().enqueue_beside_pghost(&app, &[("PGSSLCERT", "/dev/null"), ("PGSSLKEY", "/nowhere/k")], 78);
+    right().enqueue_beside_pghost(&format!("{app} sslcert=/nowhere/c sslkey=/nowhere/k"), &[], 78);
 }
 
 #[test]

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use postgres::config::SslMode;
 
-use crate::config::url::{PATH_EXPECTED, is_key_or_certificate, with_encoding_hint};
-use crate::config::{Database, Fallback, Login, LoginNames};
+use crate::config::url::{PATH_EXPECTED, is_file_content, is_key_or_certificate, with_encoding_hint};
+use crate::config::{Database, Fallback, Login, LoginNames, environment};
 use crate::error::{Error, Kind, Result};
 
 use keywords::Parameters;
@@ -158,6 +158,16 @@ impl DatabaseAddress {
                 parameters.insert(fallback.keyword(), value);
                 used.push((fallback.keyword(), fallback.variable()));
             }
+        }
+
+        // Like libpq, outboxd goes without a client certificate if PGSSLCERT names no file. Images set that variable
+        // for all their environments. A URL is written for one of them, so its `sslcert` must exist.
+        let is_missing = |path: &String| !is_file_content(path) && environment::is_missing(path);
+        if used.iter().any(|(keyword, _)| *keyword == "sslcert")
+            && parameters.get("sslcert").is_some_and(is_missing)
+        {
+            parameters.remove("sslcert");
+            parameters.remove("sslkey");
         }
 
         let mut address = Self::read(parameters).map_err(|reason| {
