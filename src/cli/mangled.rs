@@ -1,7 +1,8 @@
 //! Finds an exchange or a routing key that a shell, an env file or a Compose file has mangled on its way into a flag or
 //! a variable. AMQP allows any text in both, so the events could reach only a catch-all queue, and count as published.
 //!
-//! The configuration file is taken at its word, so a user who means such a value can write it there.
+//! A user who means such a value can write it in the configuration file. `route/mistakes.rs` refuses the values that are
+//! wrong there too.
 
 use crate::config::read::Input;
 use crate::config::settings::given::effective;
@@ -28,7 +29,7 @@ pub(super) fn find(input: &Input) -> Vec<Problem> {
         };
         if value.is_empty() && !may_be_empty {
             problems.push(Problem::new(name, format!("is empty; give it a value or remove it; {IF_MEANT}")));
-        } else if holds_variable(value) || holds_variable_within(value) {
+        } else if holds_variable_within(value) && !holds_variable(value) {
             problems.push(Problem::new(name, format!("{NOT_EXPANDED}; {IF_MEANT}")));
         }
     }

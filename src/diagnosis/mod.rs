@@ -25,7 +25,6 @@ use crate::config::settings::{Settings, part};
 use crate::error::finding::{Finding, State};
 use crate::error::item;
 use crate::outbox::inspect::{Inspector, Peers};
-use crate::route;
 use split::OtherRoutes;
 
 pub(crate) use routing::{Routed, Seen};
@@ -74,10 +73,6 @@ pub(crate) struct Report {
 pub(crate) fn check(subject: &Subject) -> Report {
     let Subject { settings, has_database, has_broker, .. } = subject;
     let mut findings = Vec::new();
-    if subject.has_routing {
-        findings.extend(route::mistakes(&settings.routing));
-        findings.extend(routing::unreachable(&settings.routing));
-    }
     if *has_database && *has_broker {
         findings.extend(broker::short_claim(settings));
     }

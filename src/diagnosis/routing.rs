@@ -1,5 +1,4 @@
-//! Works out the route and destination of each event type, and finds routes that no event can match. This file does no
-//! I/O.
+//! Works out the route and destination of each event type. This file does no I/O.
 
 use crate::config::Settings;
 use crate::error::Kind;
@@ -7,7 +6,7 @@ use crate::error::remedy::Remedy;
 use crate::event::{Event, Outcome, Payload};
 use crate::message::Message;
 use crate::outbox::inspect::EventKind;
-use crate::route::{Route, RouteTable, Unroutable};
+use crate::route::{COMPARED_MAX, Route, RouteTable, Unroutable};
 
 use super::{Finding, State};
 
@@ -60,9 +59,6 @@ pub(crate) struct Routed {
     /// The number of these events that have no ordering key although the route's routing key needs one.
     pub(crate) without_key: u64,
 }
-
-/// A route is compared with at most this many earlier routes, so that checking a huge configuration takes linear time.
-const COMPARED_MAX: usize = 1000;
 
 /// Returns the destinations that `check` and a new relay ask the broker about.
 pub(super) fn destinations(settings: &Settings, kinds: &[EventKind]) -> Vec<Routed> {
@@ -265,34 +261,6 @@ pub(super) fn dropping(settings: &Settings, kinds: &[EventKind]) -> Vec<Finding>
     settings.routing.routes.iter().zip(1..).filter(|(route, _)| drops(route)).map(warning).collect()
 }
 
-/// Warns of routes that never match, because an earlier route matches all their types.
-pub(super) fn unreachable(routing: &RouteTable) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (at, route) in routing.routes.iter().enumerate() {
-        let pattern = route.event_type.to_string();
-        // If an earlier pattern matches this pattern's text, it also matches every event type that this pattern
-        // matches.
-        let taker = routing
-            .routes
-            .iter()
-            .take(at.min(COMPARED_MAX))
-            .zip(1..)
-            .find(|(earlier, _)| earlier.event_type.matches(&pattern));
-        if let Some((earlier, number)) = taker {
-            findings.push(Finding::warning(
-                "routes",
-                format!(
-                    "{}, is never used: the earlier {}, already matches every event type that it would match",
-                    name(route, at + 1),
-                    name(earlier, number)
-                ),
-                "move the unused route above the earlier one, or remove the unused route",
-            ));
-        }
-    }
-    findings
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -377,20 +345,6 @@ mod tests {
         assert!(is_used(&some, &[kind("user.made", 1, 1)]));
         some.fallback.exchange = "rest".into();
         assert!(!is_used(&some, &[kind("user.made", 1, 1)]));
-    }
-
-    #[test]
-    fn a_route_hidden_by_an_earlier_wider_route_gets_a_warning() {
-        let told = |patterns: &[&str]| {
-            let routes: Vec<_> = patterns.iter().map(|it| (*it, "x", "k")).collect();
-            unreachable(&routing(&routes)).len()
-        };
-        assert_eq!(told(&["order.*", "order.paid"]), 1);
-        assert_eq!(told(&["order.paid", "order.*"]), 0);
-        assert_eq!(told(&["*", "a", "b.*"]), 2);
-        assert_eq!(told(&["a*c", "a*b*c"]), 1);
-        assert_eq!(told(&["a*b*c", "a*c"]), 0);
-        assert_eq!(told(&["a", "a"]), 1);
     }
 
     #[test]

@@ -50,9 +50,6 @@ pub(super) struct Engine<T: Store = Claimer, B: Connector = RabbitMq> {
 impl Engine {
     /// Creates an engine for the real servers, without connecting to them.
     pub(super) fn new(config: Settings) -> Self {
-        for mistake in crate::route::mistakes(&config.routing) {
-            mistake.log();
-        }
         Self::on(Claimer::with(&config), RabbitMq, config)
     }
 

@@ -1,14 +1,21 @@
-//! Finds routes that are valid, but probably do not do what the user intended. This file does no I/O.
+//! Finds routes that cannot do what the user intended. This file does no I/O.
 //!
-//! The findings are only warnings, because an event type, an exchange and a routing key may contain any character.
+//! AMQP allows any character in these names. But beside a catch-all queue, such a route would keep events from their
+//! consumer while they count as published, so the configuration is refused.
 
 use super::placeholders;
-use super::table::{Declare, Route, RouteTable};
-use crate::error::finding::Finding;
+use super::table::{Declare, Route};
 use crate::text::{NOT_EXPANDED, holds_variable};
 
-/// A description of a mistake in a route, and its remedy.
-type Mistake = (String, String);
+/// A mistake in one key of a route.
+pub(crate) struct Mistake {
+    pub(crate) key: &'static str,
+    /// The effect of the key's value, and the remedy.
+    pub(crate) why: String,
+}
+
+/// A route is compared with at most this many earlier routes, so that reading a huge configuration takes linear time.
+pub(crate) const COMPARED_MAX: usize = 1000;
 
 /// Substrings that suggest a regular expression. A lone backslash or `$` is not listed, because PHP and Java class
 /// names contain these characters.
@@ -17,34 +24,47 @@ const REGEX_MARKS: [&str; 9] = [r"\.", "|", ".+", "]+", "]*", r"\w+", r"\w*", r"
 /// The broker's own exchanges that ignore the routing key.
 const KEYLESS_EXCHANGES: [&str; 3] = ["amq.fanout", "amq.headers", "amq.match"];
 
-/// Returns a warning for each mistake in the routes, and in the settings for events without a route.
-pub(crate) fn mistakes(routing: &RouteTable) -> Vec<Finding> {
-    let numbered = routing.routes.iter().zip(1..);
-    let named = numbered.map(|(route, number)| (format!("route {number}, {},", route.event_type), route));
-    let mut findings = Vec::new();
-    for (name, route) in named.chain([("the default route".into(), &routing.fallback)]) {
-        let found = [in_type(route), in_exchange(route), in_routing_key(route), dollar_sign(route)];
-        for (what, remedy) in found.into_iter().flatten() {
-            findings.push(Finding::warning("routes", format!("{name} {what}"), remedy));
-        }
-    }
-    findings
+/// Returns the mistakes in a route that stands below the `earlier` ones.
+pub(crate) fn mistakes(route: &Route, earlier: &[Route]) -> Vec<Mistake> {
+    let found = [
+        hidden(route, earlier),
+        in_type(route),
+        in_exchange(route),
+        in_routing_key(route),
+        dollar_sign(route),
+    ];
+    found.into_iter().flatten().collect()
+}
+
+/// A pattern that matches another pattern's text also matches every event type that the other pattern matches.
+fn hidden(route: &Route, earlier: &[Route]) -> Option<Mistake> {
+    let wider =
+        earlier.iter().take(COMPARED_MAX).find(|wider| wider.event_type.matches(&route.event_type.0))?;
+    let why = format!(
+        "is never used, because the earlier route for {} takes all its events; move this route above that one, or \
+         remove it",
+        wider.event_type
+    );
+    Some(Mistake { key: "event_type", why })
 }
 
 fn in_type(route: &Route) -> Option<Mistake> {
     let pattern = route.event_type.0.as_str();
     let (what, remedy) = if is_list(pattern) {
-        ("a literal comma", "write a [[route]] for each type, or match several with *".into())
+        ("a literal comma", "write a [[route]] for each type, or match several with *")
     } else if is_regex(pattern) {
-        ("exactly these characters", "event_type is not a regular expression; its only wildcard is *".into())
+        ("exactly these characters", "event_type is not a regular expression; its only wildcard is *")
     } else if holds_variable(pattern) {
-        ("a literal $", NOT_EXPANDED.into())
+        ("a literal $", NOT_EXPANDED)
     } else if pattern.split('.').any(|word| word == "#") {
-        ("a literal #", "in event_type the only wildcard is *, which also matches dots".into())
+        ("a literal #", "in event_type the only wildcard is *, which also matches dots")
     } else {
         return None;
     };
-    Some((format!("matches only event types with {what}"), remedy))
+    let why = format!(
+        "matches only event types with {what}; {remedy}; if you mean such a character, write * for it"
+    );
+    Some(Mistake { key: "event_type", why })
 }
 
 /// Returns whether a pattern seems to be a comma-separated list of event types. A .NET type with its assembly, such as
@@ -69,12 +89,11 @@ fn in_exchange(route: &Route) -> Option<Mistake> {
     let remedy = if holds_variable(exchange) {
         NOT_EXPANDED
     } else if placeholders::expand(exchange, Err).is_err() {
-        "placeholders are not replaced in an exchange's name; write a [[route]] for each exchange, or set \
-         each event's exchange column"
+        "placeholders are not replaced in an exchange's name, so write a [[route]] for each exchange"
     } else {
         return None;
     };
-    Some((format!("publishes to an exchange with the literal name {exchange:?}"), remedy.into()))
+    Some(literal("exchange", remedy))
 }
 
 fn in_routing_key(route: &Route) -> Option<Mistake> {
@@ -88,7 +107,14 @@ fn in_routing_key(route: &Route) -> Option<Mistake> {
     } else {
         return None;
     };
-    Some((format!("publishes with the literal routing key {key:?}"), remedy.into()))
+    Some(literal("routing_key", remedy))
+}
+
+fn literal(key: &'static str, remedy: &str) -> Mistake {
+    let why = format!(
+        "would be sent as it is written; {remedy}; if you mean this text, put it into each event's {key}"
+    );
+    Mistake { key, why }
 }
 
 /// Finds a placeholder that is written like a shell variable, such as `${event_type}`.
@@ -107,8 +133,10 @@ fn dollar_sign(route: &Route) -> Option<Mistake> {
 
             let spellings = [format!("${{{name}}}"), format!("${name}")];
             if let Some(typed) = spellings.iter().find(|spelling| text.contains(*spelling)) {
-                let what = format!("has {typed} in its {key}, so a literal $ is sent");
-                return Some((what, format!("if you meant the placeholder, write {{{name}}}")));
+                let why = format!(
+                    "has {typed}, so a literal $ would be sent; for the placeholder, write {{{name}}}"
+                );
+                return Some(Mistake { key, why });
             }
         }
     }
@@ -121,8 +149,8 @@ mod tests {
     use crate::route::{Pattern, Template};
 
     #[test]
-    fn a_likely_mistake_in_a_route_gets_a_warning_but_an_unusual_name_does_not() {
-        // The columns are the type, the exchange, the routing key, and a part of the only warning.
+    fn a_likely_mistake_in_a_route_is_found_but_an_unusual_name_is_none() {
+        // The columns are the type, the exchange, the routing key, and a part of the only mistake.
         for (event_type, exchange, key, expected) in [
             ("order.paid, order.created", "x", "k", Some("literal comma")),
             ("OrderPaid,OrderCreated", "x", "k", Some("literal comma")),
@@ -152,10 +180,24 @@ mod tests {
                 routing_key: Template::parse(key).unwrap(),
                 ..Route::default()
             };
-            let routing = RouteTable { routes: vec![route], fallback: Route::default(), payload_max: 1 };
-            let found = Vec::from_iter(mistakes(&routing).iter().map(Finding::to_string));
+            let found = Vec::from_iter(mistakes(&route, &[]).into_iter().map(|mistake| mistake.why));
             assert_eq!(found.len(), expected.iter().count(), "{event_type} {exchange} {key}: {found:?}");
             assert!(expected.is_none_or(|part| found[0].contains(part)), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_route_is_hidden_only_by_an_earlier_route_that_is_at_least_as_wide() {
+        let route = |pattern| Route { event_type: Pattern::parse(pattern).unwrap(), ..Route::default() };
+        for (earlier, later, expected) in [
+            ("order.*", "order.paid", true),
+            ("order.paid", "order.*", false),
+            ("*", "b.*", true),
+            ("a*c", "a*b*c", true),
+            ("a*b*c", "a*c", false),
+            ("a", "a", true),
+        ] {
+            assert_eq!(hidden(&route(later), &[route(earlier)]).is_some(), expected, "{earlier}, {later}");
         }
     }
 }

@@ -89,13 +89,11 @@ fn check_reports_events_without_the_ordering_key_that_their_route_needs() {
     let exchange = unique("orders");
     world.broker.declare_exchange(&exchange, ExchangeType::Topic);
     world.configure(&format!(
-        "[[route]]\nevent_type = \"order.*\"\nexchange = \"{exchange}\"\nrouting_key = \"{{ordering_key}}\"\n\
-         [[route]]\nevent_type = \"order.paid\"\nexchange = \"{exchange}\""
+        "[[route]]\nevent_type = \"order.*\"\nexchange = \"{exchange}\"\nrouting_key = \"{{ordering_key}}\""
     ));
     world.insert("order.paid", "{}");
     let told = Told::of(&world, &[]);
     told.ends(78).is("route", "error", &["order.paid", "needs {ordering_key}"]);
-    told.is("routes", "warning", &["route 2, order.paid, is never used", "route 1, order.*"]);
     world.insert_with("order.paid", "{}", "ordering_key", "'order-7'");
     Told::of(&world, &[]).ends(0).is("route", "warning", &["events affected: 1", "no ordering key"]);
 }
@@ -119,23 +117,31 @@ fn check_samples_event_types_at_both_ends_of_a_backlog_and_lists_at_most_50() {
 }
 
 #[test]
-fn a_hash_sign_in_a_route_pattern_is_accepted_with_a_warning() {
-    let world = World::new();
-    let route = |pattern| format!("[[route]]\nevent_type = '{pattern}'\nexchange = 'amq.topic'\n");
-    world.configure(&["Order#paid", "order.#"].map(route).concat());
-    let words = ["route 2, order.#", "literal #", "only wildcard is *"];
-    Told::of(&world, &[]).ends(0).is("routes", "warning", &words);
-    let logged = world.once(&[], 0).stderr;
-    assert!(words.iter().all(|it| logged.matches(it).count() == 1), "{logged}");
-    world.start(&[]).wait_for_line("only wildcard is *", DEADLINE);
-}
+fn a_route_that_would_keep_events_from_their_consumer_is_refused() {
+    let mut world = World::new();
+    let route = |pattern: &str, key: &str| {
+        format!("[[route]]\nevent_type = '{pattern}'\nexchange = 'amq.topic'\nrouting_key = '{key}'\n")
+    };
+    let (billing, event_type) = (world.queue(), unique("Order#paid"));
+    world.broker.bind(&billing, "amq.topic", &event_type);
+    world.insert(&event_type, "{}");
+    for (routes, cause) in [
+        (route("*", "k") + &route("order.*", "k"), "is never used"),
+        (route("order.#", "k"), "only wildcard is *"),
+        (route("order.paid, order.shipped", "k"), "literal comma"),
+        (route("*", "order.*"), "binding"),
+        (route("*", "${event_type}"), "write {event_type}"),
+        ("exchange = 'amq.topic'\nrouting_key = '${event_type}'".into(), "write {event_type}"),
+    ] {
+        world.configure(&routes);
+        Told::of(&world, &[]).ends(78).is("configuration", "error", &[cause]);
+        assert!(world.once(&[], 78).stderr.contains(cause), "{routes}");
+    }
 
-#[test]
-fn a_dollar_sign_before_a_placeholder_is_accepted_with_a_warning() {
-    let world = World::new();
-    world.configure("exchange = 'amq.topic'\nrouting_key = '${event_type}'");
-    Told::of(&world, &[]).ends(0).is("routes", "warning", &["default route", "write {event_type}"]);
-    assert_eq!(world.once(&[], 0).stderr.matches("write {event_type}").count(), 1);
+    // The nearest healthy set-up has the wider route last, and a # within a word.
+    world.configure(&(route(&event_type, "{event_type}") + &route("*", "k")));
+    world.once(&[], 0);
+    assert_eq!(world.arrivals(&billing).len(), 1);
 }
 
 #[test]
