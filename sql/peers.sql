@@ -45,8 +45,12 @@ with session as materialized (
     select
         pid,
         count(distinct place) filter (where place <= 5) = 5 as is_working,
-        -- Bits 0 to 4 say which of the first five facts are equal. Bit 5 says that there is a sixth.
-        bit_or(case when place = 6 or (place <= 5 and objid = value::oid) then 1 << (place - 1) else 0 end) as likeness,
+        -- Bits 0 to 4 say which of the first five facts are equal. Bit 5 says that there is a sixth, and bit 6 that it differs.
+        bit_or(case
+            when place <= 6 and objid = value::oid then 1 << (place - 1)
+            when place = 6 then (1 << 5) + (1 << 6)
+            else 0
+        end) as likeness,
         bool_or(objid = value::oid) filter (where place = 6) as same_routes,
         min(objid::int8) filter (where place = 6) as routes,
         min(objid::int8) filter (where place = 7) as interval_s,

@@ -28,6 +28,8 @@ pub(crate) const STAND_BY: &str = "stand_by";
 
 const ONE_BROKER: &str = "correct DATABASE_URL or AMQP_URL; to move to a new broker, first stop all relays of the \
     old one; if the cluster was renamed, restart them; to publish to two brokers, see docs/scaling.md";
+const GIVE_ROUTES: &str = "name the relay's configuration with --config; if the relay has its settings in code, \
+    write them into such a file";
 const ONE_CONFIGURATION: &str = "if you have just changed the routes, restart the other relays; otherwise put all \
     sources and routes into one configuration, or give each relay its own outbox with the setting table";
 
@@ -70,21 +72,23 @@ pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str, routes: Option<&s
     facts.into_list()
 }
 
-/// A working relay that publishes to another broker, or may do so.
+/// A working relay that keeps a newcomer from working, because the two may send an event to different places.
 #[derive(Debug, Clone)]
-pub(crate) struct OtherBroker {
+pub(crate) struct Obstacle {
+    /// This is true if the brokers certainly differ.
     pub(crate) is_certain: bool,
-    /// The clause that names the other relay, and says how the brokers differ.
+    /// The clause that names the other relay, and says how it differs.
     pub(crate) text: String,
+    pub(crate) remedy: Remedy,
     /// The longest poll interval among all such relays, or `None` if none of them announces one.
     pub(crate) interval: Option<Duration>,
 }
 
-impl OtherBroker {
+impl Obstacle {
     /// Returns the error of a newcomer.
     pub(crate) fn error(&self) -> Error {
         let text = format!("{}, so a new relay with these settings sends no event", self.text);
-        Error::new(Kind::Configuration, text).with_remedy(self.remedy())
+        Error::new(Kind::Configuration, text).with_remedy(self.remedy.clone())
     }
 
     /// Returns the warning of a newcomer that waits.
@@ -94,18 +98,15 @@ impl OtherBroker {
             self.text
         );
         let remedy = self
-            .remedy()
+            .remedy
+            .clone()
             .then("if the other relay's machine is gone, end that session with pg_terminate_backend");
         Finding::warning(STAND_BY, text, remedy)
     }
 
     /// Returns the reason why a relay that works too splits the events.
     pub(crate) fn splitting(&self) -> String {
-        format!("{}: {}", self.text, self.remedy())
-    }
-
-    fn remedy(&self) -> Remedy {
-        if self.is_certain { ONE_BROKER.into() } else { name_the_cluster() }
+        format!("{}: {}", self.text, self.remedy)
     }
 }
 
@@ -152,7 +153,7 @@ pub(crate) fn obstacles(connected_to: &ConnectedNode) -> Vec<Likeness> {
 }
 
 /// Returns the working relay that keeps a newcomer from working. One that certainly has another broker comes first.
-pub(crate) fn obstacle(connected_to: &ConnectedNode, peers: &Peers) -> Option<OtherBroker> {
+pub(crate) fn obstacle(connected_to: &ConnectedNode, peers: &Peers) -> Option<Obstacle> {
     let differing =
         || peers.working.iter().filter_map(|peer| Some((difference(connected_to, peer.likeness)?, peer)));
     let (difference, peer) = differing().max_by_key(|(difference, _)| *difference)?;
@@ -162,10 +163,31 @@ pub(crate) fn obstacle(connected_to: &ConnectedNode, peers: &Peers) -> Option<Ot
         Difference::Cluster => format!("publishes to a cluster other than {cluster:?}"),
         Difference::PossiblyCluster => format!("may publish to a cluster other than {cluster:?}"),
     };
-    Some(OtherBroker {
-        is_certain: difference != Difference::PossiblyCluster,
+    let is_certain = difference != Difference::PossiblyCluster;
+    Some(Obstacle {
+        is_certain,
+        remedy: if is_certain { ONE_BROKER.into() } else { name_the_cluster() },
         text: format!("another relay on this table (database {}) {does}", peer.session),
         interval: differing().filter_map(|(_, peer)| peer.interval).max(),
+    })
+}
+
+/// Returns whether nobody has given these routes, so that each event goes to the queue that is named after its type.
+pub(crate) fn is_default(routing: &RouteTable) -> bool {
+    routes_fact(routing) == routes_fact(&Settings::defaults().routing)
+}
+
+/// Returns the working relay that keeps a newcomer without routes from working.
+pub(crate) fn relay_with_routes(peers: &Peers) -> Option<Obstacle> {
+    let with_routes = || peers.working.iter().filter(|peer| peer.likeness.has_other_routes());
+    let session = &with_routes().next()?.session;
+    Some(Obstacle {
+        is_certain: false,
+        text: format!(
+            "a working relay on this table (database {session}) has routes, and these settings have none"
+        ),
+        remedy: Remedy::from(GIVE_ROUTES).then("if you have removed all routes, stop that relay"),
+        interval: with_routes().filter_map(|peer| peer.interval).max(),
     })
 }
 
@@ -180,11 +202,11 @@ fn longest_stand_by(peers: &Peers) -> Option<&StandBy> {
 
 fn about_stand_by(stand_by: &StandBy, does: &str) -> Finding {
     let text = format!(
-        "a relay on this table (database {}) {does}, because it may have another broker than the working relay; it \
-         takes over if that relay stops",
+        "a relay on this table (database {}) {does}, because it may have another broker than the working relay, or \
+         lacks its routes; it takes over if that relay stops",
         stand_by.session
     );
-    Finding::warning(STAND_BY, text, name_the_cluster())
+    Finding::warning(STAND_BY, text, "the log of the relay that stands by has the remedy")
 }
 
 /// Returns a warning if another relay has different routes. It is no error, because each rollout of a route causes it
@@ -214,8 +236,7 @@ impl OtherRoutes {
 
     pub(crate) fn of(routing: &RouteTable, peers: &Peers) -> Option<Self> {
         let warning = Finding { item: "routes", ..other_routes(peers)? };
-        let is_default = routes_fact(routing) == routes_fact(&Settings::defaults().routing);
-        if !is_default || peers.working.iter().any(|peer| peer.same_routes == Some(true)) {
+        if !is_default(routing) || peers.working.iter().any(|peer| peer.same_routes == Some(true)) {
             let of_relay = "to look into an incident, name that relay's configuration with --config";
             let remedy = Remedy::from(of_relay).then(ONE_CONFIGURATION);
             return Some(Self { warning: warning.with_remedy(remedy), are_unknown: false });
@@ -223,9 +244,7 @@ impl OtherRoutes {
 
         let text = "a running relay has different routes than this command, which was given none, so the events' \
             destinations are not known; other settings, such as min_age, may differ too";
-        let remedy = "name the relay's configuration with --config; if the relay has its settings in code, \
-            write them into such a file";
-        Some(Self { warning: Finding::warning("routes", text, remedy), are_unknown: true })
+        Some(Self { warning: Finding::warning("routes", text, GIVE_ROUTES), are_unknown: true })
     }
 
     /// Returns the finding of `check` for unknown routes. It is an error if the default route leads nowhere for a

@@ -1,5 +1,6 @@
 //! Decides whether a relay may begin to work. All relays of a table must publish to one broker, so a newcomer claims
-//! nothing while a working relay has, or may have, another broker. A working relay never yields.
+//! nothing while a working relay has, or may have, another broker. Nor does a newcomer without routes beside a relay that
+//! has some. A working relay never yields.
 //!
 //! A relay is visible only while it has a database session. After a restart of the database, a working relay opens its
 //! next session at its next poll. So a newcomer that has met an obstacle goes on waiting until that poll is overdue.
@@ -8,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::config::Settings;
-use crate::diagnosis::split::{self, OtherBroker};
+use crate::diagnosis::split::{self, Obstacle};
 use crate::error::{Error, Result};
-use crate::outbox::inspect::{Announcement, Conditions, Peers};
+use crate::outbox::inspect::{Announcement, Conditions, Likeness, Peers};
 use crate::outbox::store::Store;
 use crate::publisher::ConnectedNode;
 
@@ -37,7 +38,7 @@ pub(super) enum Admission {
 pub(super) struct Waiting {
     since: Instant,
     /// The obstacle as it was first seen. Later sightings name other sessions, and so would each be logged.
-    obstacle: OtherBroker,
+    obstacle: Obstacle,
     /// The first of the latest looks in a row that have found no obstacle.
     clear_since: Option<Instant>,
 }
@@ -51,7 +52,7 @@ impl Waiting {
 
 impl Admission {
     /// Returns the reason why the relay waits, if it does.
-    pub(super) fn obstacle(&self) -> Option<&OtherBroker> {
+    pub(super) fn obstacle(&self) -> Option<&Obstacle> {
         match self {
             Self::Waiting(waiting) => Some(&waiting.obstacle),
             Self::Newcomer | Self::Working { .. } => None,
@@ -60,7 +61,7 @@ impl Admission {
 
     /// Returns the error of a relay that waits because the other relay certainly has another broker.
     pub(super) fn refusal(&self) -> Option<Error> {
-        self.obstacle().filter(|obstacle| obstacle.is_certain).map(OtherBroker::error)
+        self.obstacle().filter(|obstacle| obstacle.is_certain).map(Obstacle::error)
     }
 
     pub(super) fn is_working(&self) -> bool {
@@ -68,12 +69,12 @@ impl Admission {
     }
 
     /// Records a look after which the relay may not work yet.
-    fn keep_waiting(&mut self, seen: Option<OtherBroker>) {
+    fn keep_waiting(&mut self, seen: Option<Obstacle>) {
         match (self, seen) {
             (Self::Waiting(waiting), Some(seen)) => {
                 waiting.clear_since = None;
                 waiting.obstacle.interval = seen.interval;
-                if seen.is_certain != waiting.obstacle.is_certain {
+                if seen.remedy != waiting.obstacle.remedy {
                     waiting.obstacle = seen;
                 }
             }
@@ -131,14 +132,23 @@ impl<T: Store, B: Connector> Engine<T, B> {
         };
         // Stage 1 never takes over other events than its own, so nobody needs to be told that it waits.
         let waited = (mode != DrainMode::OnRequest).then_some(waited);
-        let conditions = Conditions { may_work, obstacles: split::obstacles(&node), waited };
+        let mut obstacles = split::obstacles(&node);
+        let lacks_routes = mode != DrainMode::OnRequest && split::is_default(&self.config.routing);
+        if lacks_routes {
+            obstacles.extend(Likeness::all().filter(|other| other.has_other_routes()));
+        }
+        let conditions = Conditions { may_work, obstacles, waited };
         let Some(meeting) = self.table.meet_peers(own.clone(), conditions, &|| stop.requested()) else {
             return Ok(());
         };
         let meeting = meeting?;
 
         if !meeting.works {
-            self.admission.keep_waiting(split::obstacle(&node, &meeting.peers));
+            let mut obstacle = split::obstacle(&node, &meeting.peers);
+            if lacks_routes && obstacle.is_none() {
+                obstacle = split::relay_with_routes(&meeting.peers);
+            }
+            self.admission.keep_waiting(obstacle);
             return Ok(());
         }
         if self.admission.obstacle().is_some() {
@@ -176,9 +186,9 @@ mod tests {
     use super::*;
     use crate::testing::simulated::set_clock;
 
-    fn obstacle(interval_s: Option<u64>) -> Option<OtherBroker> {
+    fn obstacle(interval_s: Option<u64>) -> Option<Obstacle> {
         let interval = interval_s.map(Duration::from_secs);
-        Some(OtherBroker { is_certain: false, text: String::new(), interval })
+        Some(Obstacle { is_certain: false, text: String::new(), remedy: "".into(), interval })
     }
 
     fn is_over_after(admission: &Admission, seconds: u64) -> bool {

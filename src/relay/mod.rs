@@ -166,7 +166,8 @@ impl Tick {
 /// Any number of relays may work on one table, in one process or in many. They share nothing but the table, and must
 /// publish to the same broker. A new relay claims nothing while a working one has, or may have, another broker. Its
 /// ticks then fail with [`Kind::Configuration`](crate::error::Kind::Configuration), except that `run` and `spawn` stand
-/// by without an error if the broker may be the same. `docs/scaling.md` has the rules.
+/// by without an error if the broker may be the same. A new relay without routes likewise yields to one that has some.
+/// `docs/scaling.md` has the rules.
 ///
 /// | way to run | returns | applies `retention` and `listen` | checks the table |
 /// |---|---|---|---|

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::diagnosis::split::OtherBroker;
+use crate::diagnosis::split::Obstacle;
 use crate::diagnosis::{alerts, sources};
 use crate::error::Result;
 use crate::error::finding::Finding;
@@ -25,7 +25,7 @@ impl Relay {
     /// Returns the tick of a relay that waits. If the other relay certainly has another broker, the tick fails, so that
     /// no rollout replaces that relay by this one.
     pub(super) fn stand_by(&mut self, stop: &Stop) -> Tick {
-        let findings = Vec::from_iter(self.engine.admission.obstacle().map(OtherBroker::standing_by));
+        let findings = Vec::from_iter(self.engine.admission.obstacle().map(Obstacle::standing_by));
         self.engine.report.found(subject::OTHER_RELAYS, findings);
         let result = match self.engine.admission.refusal() {
             Some(error) => Err(error),

@@ -42,9 +42,10 @@ mod window;
 use std::time::Duration;
 
 use crate::config::{Settings, TableName};
-use crate::error::Result;
+use crate::diagnosis::split::{self, OtherRoutes};
+use crate::error::{Error, Kind, Result};
 use crate::outbox::operate::{checkpoint, published, report_hidden_rows};
-use crate::outbox::{Filter, Outbox};
+use crate::outbox::{Filter, Outbox, inspect};
 
 pub use rows::Rows;
 
@@ -160,7 +161,8 @@ impl Replay {
     ///
     /// # Errors
     /// Fails if a server cannot be reached or denies access, if the queue does not exist, if its name or the rate is
-    /// invalid, if `retention` is zero, or if row security allows the role no row. The checkpoint survives an error,
+    /// invalid, if `retention` is zero, if row security allows the role no row, or if the settings have no routes
+    /// while a working relay has some. The checkpoint survives an error,
     /// except that a missing queue's checkpoints are deleted.
     ///
     /// `Ok` alone does not mean that every event was sent, so check [`Replayed::is_complete`].
@@ -183,10 +185,18 @@ impl Replay {
 }
 
 /// Returns the outbox for a replay. Fails if its history would only look empty, because that would look like success.
+/// Also fails without routes beside a relay that has some, because a route may shape the message.
 pub(crate) fn open_outbox(settings: &Settings) -> Result<Outbox> {
     published::require_history(settings)?;
     let mut outbox = Outbox::with(settings);
     report_hidden_rows(&mut outbox, &["select"])?;
+    if split::is_default(&settings.routing) {
+        let peers = inspect::peers(&mut outbox, OtherRoutes::facts(&settings.routing))?;
+        if let Some(relay) = split::relay_with_routes(&peers) {
+            let what = format!("{}, so a replay could send other messages than that relay did", relay.text);
+            return Err(Error::new(Kind::Configuration, what).with_remedy(relay.remedy));
+        }
+    }
     Ok(outbox)
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct Likeness(pub(crate) i32);
 
 impl Likeness {
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        (0..1 << 6).map(Self)
+        (0..1 << 7).map(Self)
     }
 
     /// Returns whether the session is another one of this relay's own.
@@ -74,6 +74,11 @@ impl Likeness {
     /// Returns whether the other relay announces routes, whichever they are. Stage 1 announces none.
     pub(crate) fn has_routes(self) -> bool {
         self.has(5)
+    }
+
+    /// Returns whether the other relay announces routes that this one does not.
+    pub(crate) fn has_other_routes(self) -> bool {
+        self.has(6)
     }
 
     fn has(self, bit: u32) -> bool {

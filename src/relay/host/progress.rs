@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime};
 
 use crate::config::Settings;
-use crate::diagnosis::split::OtherBroker;
+use crate::diagnosis::split::Obstacle;
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind};
 use crate::event::Tally;
@@ -71,7 +71,7 @@ impl Shared {
         let findings = |about| relay.engine.report.findings(about).iter();
         let source_error = findings(subject::SOURCES).find_map(Finding::to_error);
         let paused = findings(subject::ROUTES).chain(findings(subject::DESTINATIONS)).next();
-        let other_broker = relay.engine.admission.obstacle().map(OtherBroker::error);
+        let other_broker = relay.engine.admission.obstacle().map(Obstacle::error);
 
         let mut progress = self.progress();
         progress.status.total += tick.tally;

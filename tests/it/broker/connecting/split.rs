@@ -203,6 +203,37 @@ fn a_newcomer_that_may_have_another_broker_stands_by_and_changes_nothing() {
 }
 
 #[test]
+fn a_command_without_routes_sends_nothing_beside_a_relay_that_has_some() {
+    let mut world = World::new();
+    let (by_type, routed) = (world.queue(), world.queue());
+    let mut with_routes = Relay::with(world.builder().set("routing_key", &routed).build().unwrap());
+    assert!(with_routes.tick(&Stop::new()).is_complete());
+    world.insert(&by_type, "{}");
+
+    assert!(world.once(&[], 78).stderr.contains("these settings have none"));
+    let replay = world.outboxd(&["replay", "--to", &by_type]);
+    assert!(replay.code == Some(78) && replay.stderr.contains("these settings have none"), "{replay:?}");
+    let tick = Relay::with(world.settings()).tick(&Stop::new());
+    assert_eq!(tick.trouble.unwrap().error.kind(), Kind::Configuration);
+    let (_standing_by, page) = start_standing_by(&world);
+    wait_for_readiness(page, "ok");
+    assert_eq!(world.count("WAITING"), 1);
+
+    world.once(&["--routing-key", &routed], 0);
+    assert_eq!(world.arrivals(&routed).len(), 1);
+}
+
+#[test]
+fn a_command_with_routes_works_beside_a_relay_that_has_none() {
+    let mut world = World::new();
+    let routed = world.queue();
+    let _without_routes = resting(&world.database.url, &world.amqp_url);
+    world.insert("t", "{}");
+    world.once(&["--routing-key", &routed], 0);
+    assert_eq!(world.arrivals(&routed).len(), 1);
+}
+
+#[test]
 fn a_stand_by_keeps_no_newcomer_from_working_whichever_broker_that_has() {
     let (mut world, other_vhost) = with_other_vhost();
     play_doubtful_relay(&mut world);
