@@ -126,7 +126,10 @@ pub(crate) const TABLE: Form<TableName> = Form::new(
 
 pub(crate) const TIME_ZONE: Form<Option<String>> =
     Form::new("ZONE", "none, or a time zone as PostgreSQL names it, such as Asia/Tokyo", |text, _| {
-        or_none(text, |text| parse_bare(text, time_zone))
+        match offset_as_zone(text) {
+            Some(why) => Err(Some(why)),
+            None => or_none(text, |text| parse_bare(text, time_zone)),
+        }
     });
 
 pub(crate) const RETENTION: Form<Option<Duration>> =
@@ -372,6 +375,30 @@ fn time_zone(text: &str) -> Option<String> {
     ((1..=ZONE_MAX).contains(&text.len()) && text.bytes().all(plain)).then(|| text.into())
 }
 
+/// Returns the error for an offset such as `UTC-5`, which most people read as west of UTC, and PostgreSQL as east.
+/// The form decides, because a search of `pg_timezone_names` would add 90 ms to each login.
+fn offset_as_zone(text: &str) -> Option<String> {
+    let name = text.trim_end_matches(|c: char| c.is_ascii_digit() || "+-:.".contains(c));
+    let offset = text.strip_prefix(name)?;
+    let is_zero = offset.chars().all(|c| !c.is_ascii_digit() || c == '0');
+    // Whoever writes a zone with rules for summer time knows the notation of POSIX.
+    if is_zero || name.eq_ignore_ascii_case("Etc/GMT") || name.contains(',') {
+        return None;
+    }
+
+    let whole_hours = offset.strip_suffix(":00").unwrap_or(offset).parse::<i8>();
+    // PostgreSQL reads a bare number as hours east of UTC, and all other offsets as hours west.
+    let sign = if name.is_empty() && !offset.contains(':') { -1 } else { 1 };
+    let unchanged = match whole_hours {
+        Ok(hours @ -12..=12) => format!("; Etc/GMT{:+} means what this value has meant so far", sign * hours),
+        _ => String::new(),
+    };
+    Some(format!(
+        "PostgreSQL may read the sign of an offset the other way round, so write the zone's name{unchanged}; a zone \
+         with another offset moves the deadlines and due times of the events that wait"
+    ))
+}
+
 /// Parses a routing key template. A template whose fixed text is already too long is rejected, because it would make
 /// every event invalid.
 fn routing_key(text: &str) -> Parsed<Template> {
@@ -545,6 +572,24 @@ mod tests {
             [("", true), ("{event_type}", true), (&k255, true), (&k256, false), ("{key}", false)]
         {
             assert_eq!(routing_key(text).is_ok(), fits, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_offset_is_refused_as_a_time_zone_with_the_name_that_means_the_same() {
+        for text in
+            ["America/Bogota", "UTC", "GMT+0", "+00:00", "Etc/GMT-5", "EST5EDT", "CET-1CEST,M3.5.0,M10.5.0/3"]
+        {
+            assert_eq!(offset_as_zone(text), None, "{text}");
+        }
+        for (text, name) in [
+            ("UTC-5", "Etc/GMT-5 "),
+            ("GMT+09", "Etc/GMT+9 "),
+            ("-05:00", "Etc/GMT-5 "),
+            ("-5", "Etc/GMT+5 "),
+            ("UTC+05:30", "zone's name; a zone"),
+        ] {
+            assert!(offset_as_zone(text).is_some_and(|why| why.contains(name)), "{text}");
         }
     }
 

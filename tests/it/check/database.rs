@@ -17,7 +17,8 @@ fn check_reports_an_unknown_time_zone_as_a_separate_error() {
     let told = Told::of(&world, &["--time-zone", "Asia/Tokyo"]);
     told.ends(0).is("time_zone", "ok", &["Asia/Tokyo", "UTC+09:00"]);
     // In POSIX notation, which the server follows, `UTC+9` is west of Greenwich.
-    Told::of(&world, &["--time-zone", "UTC+9"]).is("time_zone", "ok", &["now UTC-09:00"]);
+    Told::of(&world, &["--time-zone", "UTC+9"]).ends(78).is("configuration", "error", &["Etc/GMT+9"]);
+    Told::of(&world, &["--time-zone", "Etc/GMT+9"]).is("time_zone", "ok", &["now UTC-09:00"]);
 }
 
 #[test]
