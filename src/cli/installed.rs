@@ -1,6 +1,7 @@
 //! Locates the settings of the packaged systemd units and of the manual's cron recipe. A command falls back on them if
 //! it is given no server, so that the commands suggested by the log, an alert and the status page work as printed.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::config::{Problem, read_text};
@@ -72,29 +73,21 @@ impl Service {
         }
     }
 
-    /// Warns if the units' `EnvironmentFile` sets variables for which `is_lacking` is true. This command does not get
-    /// those variables, so it may use a different table or server than the service does.
-    pub(super) fn warn_of_variables(&self, etc: &Path, is_lacking: impl Fn(&str) -> bool) {
-        let path = match self {
+    /// Returns the path of the units' `EnvironmentFile`.
+    pub(super) fn variables_file(&self, etc: &Path) -> PathBuf {
+        match self {
             Self::Main => etc.join("default/outboxd"),
             Self::Instance(name) => etc.join(format!("default/outboxd-{name}")),
-        };
-        let text = read_text(&path, UNIT_FILE_MAX).unwrap_or_default();
-        let names: Vec<_> = text
-            .lines()
-            .filter_map(|line| line.split_once('='))
-            .map(|(name, _)| name.trim())
-            .filter(|name| is_lacking(name))
-            .collect();
-        if !names.is_empty() {
-            log::warn!(
-                "the service also gets {} from {}, which this command does not read: export the same \
-                 variables here, or move the settings to {}",
-                names.join(", "),
-                path.display(),
-                self.file(etc).display()
-            );
         }
+    }
+
+    /// Returns the name and the value of each variable in that file.
+    pub(super) fn variables(&self, etc: &Path) -> BTreeMap<String, String> {
+        let text = read_text(&self.variables_file(etc), UNIT_FILE_MAX).unwrap_or_default();
+        let assignments = text.lines().filter_map(|line| line.split_once('='));
+        assignments
+            .map(|(name, value)| (name.trim().into(), value.trim().trim_matches(['"', '\'']).into()))
+            .collect()
     }
 }
 

@@ -67,7 +67,7 @@ fn is_given(setting: &Setting, given: &[Given]) -> bool {
 
 /// Returns whether the command uses the setting. The file of an unused setting need not exist.
 /// The parsed arguments cannot tell, because clap records a command's ids in them only in a debug build.
-fn uses(command: &Command, setting: &Setting) -> bool {
+pub(super) fn uses(command: &Command, setting: &Setting) -> bool {
     command.get_arguments().any(|flag| flag.get_id() == setting.name)
 }
 

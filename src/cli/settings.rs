@@ -17,6 +17,7 @@ use super::mangled;
 use super::secrets::{self, why};
 use crate::config::environment::{home_files, home_root_in_use};
 use crate::config::read::Input;
+use crate::config::settings::given::effective;
 use crate::config::{
     Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
     is_libpq_variable, read_text, suggests_own_database,
@@ -133,7 +134,13 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
 
     // The log format can be set only here, because any of the inputs above may contain it.
     logging::use_format(gathered.input.read().settings.log_format);
-    gathered.log_service(environment);
+    if !gathered.installed.is_empty() {
+        let paths: Vec<_> = gathered.installed.iter().map(|path| path.to_string_lossy()).collect();
+        log::info!("using the settings in {}", paths.join(", "));
+    }
+    if uses_outbox(command, matches) {
+        gathered.compare_with_service(command, environment);
+    }
     for name in names().filter(|name| is_ignored_variable(name)) {
         log::warn!(variable = name; "{name} is set, and outboxd ignores it");
     }
@@ -147,6 +154,22 @@ fn uses_outbox(command: &Command, matches: &ArgMatches) -> bool {
         "adopt" => false,
         "init" => !matches.get_flag("inbox"),
         _ => true,
+    }
+}
+
+/// These commands change nothing, and are needed in an incident.
+const ONLY_READ: [&str; 6] = ["alerts", "audit", "config", "list", "show", "status"];
+
+/// Returns whether the command would have other settings than the `given` ones, if it got this variable too.
+fn would_change(command: &Command, given: &[Given], name: &str, value: &str) -> bool {
+    let is_for = |setting: &&Setting| setting.variable() == name.trim_end_matches("_FILE");
+    let Some(setting) = SETTINGS.iter().find(is_for) else { return is_libpq_variable(name) };
+    if !secrets::uses(command, setting) || setting.name == "log_format" {
+        return false;
+    }
+    match effective(given, setting.name) {
+        Some(own) => own.origin != Origin::Flag && own.value != value,
+        None => setting.default != Some(value),
     }
 }
 
@@ -226,19 +249,32 @@ impl Gathered {
         }
     }
 
-    /// Logs which of the packaged service's settings this command has taken, and which it lacks.
-    fn log_service(&self, environment: &Environment) {
+    /// Compares this command's settings with the variables that only the packaged service gets. A difference stops a
+    /// command that would change events by it, or would call the set-up sound.
+    fn compare_with_service(&mut self, command: &Command, environment: &Environment) {
         let Some(service) = &self.service else { return };
-        if !self.installed.is_empty() {
-            let paths: Vec<_> = self.installed.iter().map(|path| path.to_string_lossy()).collect();
-            log::info!("using the settings in {}", paths.join(", "));
-        } else if *service == Service::Main {
-            // A cron job may name this file, with both URLs in it. Cron would mail a warning each minute.
+        let differs = |(name, value): &(String, String)| {
+            let is_set_here = variable(environment, name).is_some();
+            !value.is_empty() && !is_set_here && would_change(command, &self.input.given, name, value)
+        };
+        let names =
+            Vec::from_iter(service.variables(&self.etc).into_iter().filter(differs).map(|(name, _)| name));
+        if names.is_empty() {
             return;
         }
-        service.warn_of_variables(&self.etc, |name| {
-            is_ours(name.trim_end_matches("_FILE")) && variable(environment, name).is_none()
-        });
+
+        let why = format!(
+            "the service gets {} from this file, which this command does not read; move the settings to {}, or \
+             export the same variables here",
+            names.join(", "),
+            service.file(&self.etc).display()
+        );
+        let problem = Problem::new(service.variables_file(&self.etc).display(), why);
+        if ONLY_READ.contains(&command.get_name()) {
+            log::warn!("{problem}");
+        } else {
+            self.problems.push(problem);
+        }
     }
 
     /// Returns whether a file of the packaged service exists and this user may read it. Records the file in `installed`

@@ -75,10 +75,14 @@ fn commands_without_settings_use_the_packaged_files_and_name_them() {
     // As in the service, the file overrides the credential store, which then need not be readable.
     etc.write(FILE, &format!("database_url = '{}'", world.database.url));
     etc.set_mode("credstore/outboxd.database_url", 0);
-    etc.write("default/outboxd", &format!("#OUTBOXD_WINDOW=1\nLANG=C\nAMQP_URL={}", no_broker()));
+    etc.write(
+        "default/outboxd",
+        &format!("#OUTBOXD_WINDOW=1\nLANG=C\nOUTBOXD_TABLE=other\nAMQP_URL={}", no_broker()),
+    );
     let told = ends(&etc, 0, &["list"], &[]).stderr;
     assert!(
-        told.contains("also gets AMQP_URL from /etc/default/outboxd") && !told.contains("credstore"),
+        told.contains("/etc/default/outboxd: the service gets OUTBOXD_TABLE from")
+            && !told.contains("credstore"),
         "{told}"
     );
 }
@@ -154,19 +158,42 @@ fn an_instance_gets_its_own_urls_by_any_path_and_never_those_of_another_relay() 
 }
 
 #[test]
-fn a_command_warns_of_the_variables_of_its_own_instance_until_they_are_exported() {
+fn a_command_stops_for_the_variables_of_its_own_instance_until_they_are_exported() {
     let etc = install(&no_database(), &no_broker());
     etc.write("outboxd/shop.toml", "");
-    etc.write("default/outboxd", "OUTBOXD_WINDOW=1");
-    let told = |variables| ends(&etc, 0, &["init", "--print", "--config", SHOP], variables).stderr;
-    assert_eq!(told(&[]), "");
+    etc.write("default/outboxd", "OUTBOXD_TABLE=main_outbox");
+    let told = |code, variables| ends(&etc, code, &["init", "--print", "--config", SHOP], variables).stderr;
+    assert_eq!(told(0, &[]), "");
     etc.write("default/outboxd-shop", "OUTBOXD_TABLE=shop_outbox");
-    let warning = told(&[]);
+    let error = told(78, &[]);
     assert!(
-        warning.contains("OUTBOXD_TABLE from /etc/default/outboxd-shop") && warning.contains(SHOP),
-        "{warning}"
+        error.contains("/etc/default/outboxd-shop: the service gets OUTBOXD_TABLE") && error.contains(SHOP),
+        "{error}"
     );
-    assert_eq!(told(&[("OUTBOXD_TABLE", "shop_outbox")]), "");
+    assert_eq!(told(0, &[("OUTBOXD_TABLE", "shop_outbox")]), "");
+}
+
+#[test]
+fn a_variable_of_the_service_stops_only_the_commands_that_would_change_events_without_it() {
+    let mut world = World::new();
+    let etc = install(&world.database.url, &world.amqp_url);
+    etc.write(FILE, "retention = '7d'");
+    world.insert("t", "{}");
+    for (variables, command, code) in [
+        ("OUTBOXD_TABLE=mails", "skip --all", 78),
+        ("OUTBOXD_TABLE=mails", "check", 78),
+        ("PGOPTIONS=-csearch_path=mails", "skip --all", 78),
+        ("OUTBOXD_RETENTION=365d", "purge", 78),
+        ("OUTBOXD_TABLE=mails", "list", 0),
+        ("OUTBOXD_TABLE=mails", "purge --table event_outbox", 0),
+        ("OUTBOXD_TABLE=event_outbox\nOUTBOXD_RETENTION=\"7d\"", "purge", 0),
+        ("OUTBOXD_WORKERS=4\nOUTBOXD_LOG_FORMAT=json\nMALLOC_ARENA_MAX=2", "purge", 0),
+    ] {
+        etc.write("default/outboxd", variables);
+        let output = ends(&etc, code, &Vec::from_iter(command.split(' ')), &[]);
+        assert!(code == 0 || (output.stdout + &output.stderr).contains("/etc/default/outboxd"), "{command}");
+    }
+    assert_eq!(world.count("WAITING"), 1);
 }
 
 #[test]
