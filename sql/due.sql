@@ -64,17 +64,29 @@ case
     -- An event is young if it was created less than min_age ago. The application's clock may be a little ahead, so
     -- created_at may also be in the future, by up to min_age or 60 s, whichever is longer. An event with an even later
     -- created_at does not count as young, because it would then stay unsent until that date. Nor does an event that
-    -- could expire before a poll finds it old enough.
+    -- could expire before a poll finds it old enough, or an event that could make such an event of its key wait.
     when status = 'WAITING'
         and created_at > statement_timestamp() - make_interval(secs => $min_age - {created_at_rounding})
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
         and ($max_age is null or $max_age > $life_min)
         and (expired_at is null or expired_at not between {first_real_time} and created_at + make_interval(secs => $life_min))
+        and (ordering_key is null or (ordering_key collate "C") not in ({short_lived_keys}))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - {last_retried_at_rounding})
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
 end
+
+-- part: short_lived_keys
+-- Lists the ordering keys that have an event with a short life, among the newest 1,000 unfinished events. The server
+-- runs this query only for a statement that meets a new event with a key, and then only once.
+-- Index: the partial index on the ids of unfinished rows.
+-- $life_min float8: in seconds
+select ordering_key collate "C"
+from (
+    select ordering_key, created_at, expired_at from {table} where status in ('WAITING', 'FAILED') order by id desc limit 1000
+) as newest
+where ordering_key is not null and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)
 
 -- part: keeps_schedule
 -- True if available_at is still the time for which the event was scheduled, and not the end of a back-off. A back-off

@@ -200,6 +200,24 @@ fn an_event_does_not_wait_for_min_age_if_it_could_expire_meanwhile() {
 }
 
 #[test]
+fn a_new_event_does_not_wait_for_min_age_if_a_later_event_of_its_key_could_expire_meanwhile() {
+    let mut world = World::new();
+    let queue = world.queue();
+    for (key, life) in [("short", "50 minutes"), ("long", "2 hours")] {
+        world.sql(&format!(
+            "select outbox_append('{queue}', '{key} 1', '{key}');
+             select outbox_append('{queue}', '{key} 2', '{key}', expires_in => '{life}')"
+        ));
+    }
+    world.sql(&format!("select outbox_append('{queue}', 'no key')"));
+    world.once(&["--min-age", "1h"], 0);
+    assert_eq!(
+        Vec::from_iter(world.broker.drain_ready(&queue).iter().map(|it| it.text())),
+        ["short 1", "short 2"]
+    );
+}
+
+#[test]
 fn max_age_expires_waiting_events_but_not_failed_ones() {
     let cases = [
         unsent("over", "'WAITING', 0, clock_timestamp() - interval '1 hour', null, null", "EXPIRED"),
