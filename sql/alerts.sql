@@ -116,10 +116,8 @@ select
 from (table outboxd_oldest union all table outboxd_newest) as both_ends
 
 -- name: expired
--- Counts the events that were published or have expired recently, and the expired ones among them. Recent are the events
--- of the last hour. So that a quiet outbox can be judged too, its last ten events count for a day.
--- `has_ended` is true if the last expiry was over an hour ago, and an event has been published since.
--- `refused` counts the events that have expired within the last hour, after a failed attempt.
+-- Counts the events among the newest that have expired within the last hour. `refused` counts those of them that have had a
+-- failed attempt, and `short_lived` those whose whole life was shorter than the poll interval.
 -- The relay writes the time of an expiry into available_at. The result of `without_status` comes along, for the same rows.
 -- Index: primary key. Locks: none.
 select * from ({expiries}) as expiries cross join ({rows_without_status}) as strays
@@ -128,37 +126,20 @@ select * from ({expiries}) as expiries cross join ({rows_without_status}) as str
 -- Yields the counts of `expired`.
 -- $rows_max int8: how many of the newest rows to read
 -- $in_doubt text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
--- $retention float8: in seconds, or null. Expired events outlast a short retention, so only the events within it are compared
+-- $interval float8: in seconds
 select
-    count(*) filter (where is_retained) as recent,
-    count(*) filter (where is_retained and has_expired) as expired,
-    count(*) filter (where was_refused and finished_at > statement_timestamp() - interval '1 hour') as refused,
-    (
-        max(finished_at) filter (where has_expired) < statement_timestamp() - interval '1 hour'
-        and max(finished_at) filter (where has_expired) < max(finished_at) filter (where not has_expired)
-    ) is true as has_ended
+    count(*) as expired,
+    count(*) filter (
+        where fail_count > 0 or (last_retried_at is not null and (last_error::text collate "C") ^@ any($in_doubt))
+    ) as refused,
+    count(*) filter (where expired_at between created_at and created_at + make_interval(secs => $interval)) as short_lived
 from (
-    select
-        has_expired, was_refused, finished_at, row_number() over (order by id desc) as place,
-        coalesce(finished_at > statement_timestamp() - make_interval(secs => $retention), true) as is_retained
-    from (
-        select
-            id,
-            status::text = 'EXPIRED' as has_expired,
-            case when status::text = 'EXPIRED' then
-                fail_count > 0 or (last_retried_at is not null and (last_error::text collate "C") ^@ any($in_doubt))
-            end as was_refused,
-            case status::text
-                when 'EXPIRED' then coalesce(available_at, created_at)
-                when 'PUBLISHED' then {published}
-            end as finished_at
-        from {table}
-        order by id desc
-        limit $rows_max
-    ) as newest
-    where finished_at > statement_timestamp() - interval '1 day'
-) as of_the_day
-where place <= 10 or finished_at > statement_timestamp() - interval '1 hour'
+    select status, created_at, available_at, expired_at, fail_count, last_retried_at, last_error
+    from {table}
+    order by id desc
+    limit $rows_max
+) as newest
+where status::text = 'EXPIRED' and coalesce(available_at, created_at) > statement_timestamp() - interval '1 hour'
 
 -- name: without_status
 -- Counts the rows without a known status among the newest, and returns their lowest id.

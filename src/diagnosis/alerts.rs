@@ -19,7 +19,7 @@ use crate::text::{self, at_least, counted};
 /// An event may wait this long, and for two polls. `packaging/alerts.yml` has the same limit.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// Fewer expired events than this raise no alert, even if no other event was written.
+/// Fewer expired events than this within an hour raise no alert.
 const EXPIRED_MIN: u64 = 5;
 
 pub(crate) const DEAD: &str = "dead";
@@ -49,14 +49,12 @@ pub(crate) fn usually_late_after(settings: &Settings) -> Duration {
 pub(crate) fn of_events(facts: &AlertFacts, late_after: Duration, settings: &Settings) -> Vec<Finding> {
     let table = &settings.database.table;
     let late = |wait: Option<Wait>| wait.filter(|wait| wait.time > late_after);
-    // With a retention of 0s, the table has no published events with which to compare the expired ones.
-    let mostly_expired = if settings.deletes_confirmed() { None } else { expired(facts, table) };
     let alerts = [
         late(facts.due).map(|wait| due(wait, table)),
         late(facts.refused).map(|wait| refused(wait, table)),
         dead(facts, table),
         late(facts.held_back).map(|wait| held_back(wait, table)),
-        expired_after_refusal(facts, table).or(mostly_expired),
+        expired(facts, settings),
         without_status(facts, table),
         future(facts, table),
     ];
@@ -185,34 +183,23 @@ fn held_back(wait: Wait, table: &TableName) -> Finding {
     alert(HELD_BACK, text, Remedy::step("for the command that releases the key, see:", show(wait.row, table)))
 }
 
-/// An event with a short deadline expires before it is late or DEAD, so no other alert shows that its queue is gone.
-fn expired_after_refusal(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
-    let count = facts.expired_after_refusal;
-    if count < EXPIRED_MIN {
+/// An event with a short deadline expires before it is late or DEAD, so no other alert shows what has kept it.
+fn expired(facts: &AlertFacts, settings: &Settings) -> Option<Finding> {
+    if facts.expired < EXPIRED_MIN {
         return None;
     }
-    let text =
-        format!("{count} events have expired within the last hour, after a failed attempt to send them");
+    let Settings { interval, max_age, .. } = *settings;
+    let cause = if facts.expired_after_refusal > 0 {
+        "the relay's log says why attempts to send them have failed".into()
+    } else if facts.expired_within_interval > 0 || max_age.is_some_and(|max_age| max_age <= interval) {
+        format!("some had to expire between two polls, so set interval to less than {}", text::age(interval))
+    } else {
+        "an outage has outlasted their deadline or max_age, or the application sets a wrong deadline".into()
+    };
+    let text = format!("{} events have expired unsent within the last hour", facts.expired);
     let remedy = Remedy::step(
-        "the relay's log says why the attempts failed; this alert ends within an hour of the last such expiry; if \
-         events expire on purpose, add expired to the setting alert_ignore; see:",
-        shell::outboxd("list --status expired --newest", table),
-    );
-    Some(alert("expired", text, remedy))
-}
-
-fn expired(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
-    let AlertFacts { recent, expired, has_expiry_ended, .. } = *facts;
-    let is_mostly_expired = expired >= EXPIRED_MIN && expired > recent / 2;
-    if !is_mostly_expired || has_expiry_ended {
-        return None;
-    }
-    let text = format!("{expired} of the last {recent} events have expired unsent");
-    let remedy = Remedy::step(
-        "an outage has outlasted their deadline or max_age, or the application sets a wrong deadline; this alert ends \
-         an hour after the last expiry, once a later event is published; if events expire on purpose, add expired to \
-         the setting alert_ignore; see:",
-        shell::outboxd("list --status expired --newest", table),
+        format!("{cause}; if events expire on purpose, add expired to the setting alert_ignore; see:"),
+        shell::outboxd("list --status expired --newest", &settings.database.table),
     );
     Some(alert("expired", text, remedy))
 }
@@ -261,18 +248,10 @@ mod tests {
     }
 
     #[test]
-    fn expired_events_raise_an_alert_if_they_are_at_least_five_and_most_recent_events() {
-        for (expired, recent, is_alert) in
-            [(4, 4, false), (5, 5, true), (5, 9, true), (5, 10, false), (51, 100, true)]
-        {
-            let facts = AlertFacts { expired, recent, ..AlertFacts::default() };
-            assert_eq!(
-                items(&facts, &Settings::defaults()) == ["expired"],
-                is_alert,
-                "{expired} of {recent}"
-            );
-            let deleting = Settings { retention: Some(Duration::ZERO), ..Settings::defaults() };
-            assert!(items(&facts, &deleting).is_empty(), "{expired} of {recent}");
+    fn five_expired_events_raise_an_alert() {
+        for (expired, expected) in [(4, &[][..]), (5, &["expired"])] {
+            let facts = AlertFacts { expired, ..AlertFacts::default() };
+            assert_eq!(items(&facts, &Settings::defaults()), expected);
         }
     }
 }

@@ -33,15 +33,14 @@ pub(crate) struct AlertFacts {
     pub(crate) refused: Option<Wait>,
     /// The newest unfinished events that are dated over a minute ahead.
     pub(crate) future: Strays,
-    /// The newest rows that have no known status. Only [`AlertFacts::read_with_history`] sets this and the next four.
+    /// The newest rows that have no known status. Only [`AlertFacts::read_with_history`] sets this and the next three.
     pub(crate) without_status: Strays,
-    /// The number of events that were published or have expired recently, and the number of expired ones among them.
-    pub(crate) recent: u64,
+    /// The number of events that have expired within the last hour.
     pub(crate) expired: u64,
-    /// The number of events that have expired within the last hour, after a failed attempt.
+    /// The number of those events that have had a failed attempt.
     pub(crate) expired_after_refusal: u64,
-    /// This is true if the last expiry was over an hour ago, and an event has been published since.
-    pub(crate) has_expiry_ended: bool,
+    /// The number of those events whose whole life was shorter than the poll interval.
+    pub(crate) expired_within_interval: u64,
     /// The finding that row security hides rows from the role, or may hide some.
     pub(crate) hidden: Option<Finding>,
 }
@@ -93,13 +92,12 @@ impl AlertFacts {
         let mut facts = Self::read(outbox)?;
         // Without an index on id, a search for the newest rows would read the whole table.
         if capabilities(outbox)?.has_id_index {
-            let retention = outbox.config.retention.map(sql::seconds);
-            let parameters = values![rows_max = HISTORY_ROWS, in_doubt = IN_DOUBT_MARKS.to_vec(), retention];
+            let interval = sql::seconds(outbox.config.interval);
+            let parameters = values![rows_max = HISTORY_ROWS, in_doubt = IN_DOUBT_MARKS.to_vec(), interval];
             let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
-            facts.recent = row.count("recent")?;
             facts.expired = row.count("expired")?;
             facts.expired_after_refusal = row.count("refused")?;
-            facts.has_expiry_ended = row.get("has_ended")?;
+            facts.expired_within_interval = row.count("short_lived")?;
             facts.without_status = Strays::read(&row)?;
         }
         Ok(facts)

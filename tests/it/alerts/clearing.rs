@@ -59,26 +59,11 @@ mod slow {
     }
 
     #[test]
-    fn expired_ends_an_hour_after_the_last_expiry_once_a_later_event_is_published() {
+    fn expired_ends_an_hour_after_the_expiries() {
         let mut world = World::new();
-        let queue = world.queue();
-        let publish_one = |world: &mut World| {
-            world.insert(&queue, "{}");
-            world.once(&[], 0);
-        };
-        publish_one(&mut world);
         write(&mut world, 6, "expired_at", "now()");
         world.once(&[], 0);
-        let_pass(&mut world, "2 hours");
         assert!(follow(&world, &raised(&world, "expired"), "list").contains("EXPIRED"));
-        publish_one(&mut world);
-        assert_quiet(&world, &[]);
-
-        // While events keep expiring, one that is published in between does not end the alert.
-        write(&mut world, 1, "expired_at", "now()");
-        publish_one(&mut world);
-        publish_one(&mut world);
-        assert_alerts(&world, &[], 75, &["expired"]);
         let_pass(&mut world, "61 minutes");
         assert_quiet(&world, &[]);
     }

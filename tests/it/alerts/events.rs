@@ -150,21 +150,19 @@ fn the_events_of_a_key_are_late_only_some_time_after_the_key_was_released() {
 }
 
 #[test]
-fn expired_events_raise_an_alert_while_they_are_most_of_the_recent_ones() {
+fn five_expired_events_raise_an_alert_for_an_hour_whatever_their_share() {
     let mut world = World::new();
     write(&mut world, 200, "status, published_at", "'PUBLISHED', now()");
-    let_pass(&mut world, "30 minutes");
-    write(&mut world, 20, "expired_at", "'2000-01-01'");
+    write(&mut world, 4, "expired_at", "'2000-01-01'");
     world.once(&[], 0);
-    assert_eq!(world.count("EXPIRED"), 20);
     assert_quiet(&world, &[]);
 
-    let_pass(&mut world, "40 minutes");
-    assert!(assert_alerts(&world, &[], 75, &["expired"]).starts_with("20 of the last 20 events"));
-    assert_quiet(&world, &["--retention", "0s"]);
-    let_pass(&mut world, "5 hours");
-    assert!(assert_alerts(&world, &[], 75, &["expired"]).starts_with("10 of the last 10 events"));
-    let_pass(&mut world, "1 day");
+    write(&mut world, 1, "expired_at", "'2000-01-01'");
+    world.once(&[], 0);
+    let alert = assert_alerts(&world, &[], 75, &["expired"]);
+    assert!(alert.starts_with("5 events have expired"), "{alert}");
+    assert_alerts(&world, &["--retention", "0s"], 75, &["expired"]);
+    let_pass(&mut world, "61 minutes");
     assert_quiet(&world, &[]);
 }
 
@@ -262,29 +260,23 @@ fn a_purge_by_a_retention_of_zero_leaves_the_alert_about_refused_events() {
 }
 
 #[test]
-fn expired_events_that_outlast_a_short_retention_are_not_taken_for_a_majority() {
-    let mut world = World::new();
-    write(&mut world, 5, "status, available_at", "'EXPIRED', now() - interval '30 minutes'");
-    assert_quiet(&world, &["--retention", "20min"]);
-    assert_alerts(&world, &["--retention", "50min"], 75, &["expired"]);
-}
-
-#[test]
-fn a_minority_of_expired_events_raises_an_alert_only_if_they_were_refused() {
+fn the_alert_about_expired_events_names_their_cause() {
     // The broker returns an event for a missing queue, and nacks one for a full queue.
-    for refusal in ["1, '312 NO_ROUTE'", "0, 'nacked by the broker'"] {
+    for (life, attempt, cause) in [
+        ("1 hour", "0, null, null", "an outage"),
+        ("15 seconds", "0, null, null", "set interval"),
+        ("15 seconds", "1, now(), '312 NO_ROUTE'", "the relay's log"),
+        ("1 hour", "0, now(), 'nacked by the broker'", "the relay's log"),
+    ] {
         let mut world = World::new();
-        write(&mut world, 5, "expired_at", "now()");
-        write(&mut world, 50, "status, published_at", "'PUBLISHED', now()");
-        world.once(&[], 0);
-        assert_quiet(&world, &[]);
-
-        let columns = "status, expired_at, last_retried_at, fail_count, last_error";
-        write(&mut world, 5, columns, &format!("'FAILED', now(), now() - interval '1 minute', {refusal}"));
-        world.once(&[], 0);
-        assert!(assert_alerts(&world, &[], 75, &["expired"]).starts_with("5 events have expired"));
-        assert_alerts(&world, &["--retention", "0s"], 75, &["expired"]);
-        let_pass(&mut world, "61 minutes");
-        assert_quiet(&world, &[]);
+        let columns = "status, available_at, created_at, expired_at, fail_count, last_retried_at, last_error";
+        write(
+            &mut world,
+            5,
+            columns,
+            &format!("'EXPIRED', now(), now() - interval '{life}', now(), {attempt}"),
+        );
+        let alerts = world.outboxd(&["alerts"]);
+        assert!(alerts.code == Some(75) && alerts.stdout.contains(cause), "{alerts:?}");
     }
 }

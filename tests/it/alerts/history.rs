@@ -58,10 +58,7 @@ fn check_and_a_full_status_still_report_the_expired_events_of_a_partitioned_tabl
     write(&mut world, 5, "status, available_at", "'EXPIRED', now()");
     assert_quiet(&world, &[]);
     for command in ["check", "status"] {
-        assert!(
-            world.outboxd(&[command]).stdout.contains("5 of the last 5 events have expired"),
-            "{command}"
-        );
+        assert!(world.outboxd(&[command]).stdout.contains("5 events have expired"), "{command}");
     }
 }
 

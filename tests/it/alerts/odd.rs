@@ -1,6 +1,6 @@
 //! The alerts stay true if several waits or failures coincide, and if times or names are unusual.
 
-use super::{assert_alerts, assert_quiet, write};
+use super::{assert_alerts, write};
 use crate::world::World;
 
 #[test]
@@ -32,13 +32,11 @@ fn an_event_with_a_damaged_last_error_is_still_reported_as_late() {
 }
 
 #[test]
-fn an_old_event_counts_as_recent_if_it_has_just_expired_or_been_published() {
+fn an_old_event_counts_as_recent_if_it_has_just_expired() {
     let mut world = World::new();
     let times = "now() - interval '7 days', now()";
     write(&mut world, 5, "status, created_at, available_at", &format!("'EXPIRED', {times}"));
     assert_alerts(&world, &[], 75, &["expired"]);
-    write(&mut world, 5, "status, created_at, published_at", &format!("'PUBLISHED', {times}"));
-    assert_quiet(&world, &[]);
 }
 
 #[test]
