@@ -30,6 +30,11 @@ declare
         when coalesce(event_type, '') = '' then 'event_type is empty'
         when octet_length(event_type) > 255 then 'event_type has more than 255 bytes'
         when payload is null then 'payload is null'
+        -- The server writes bytes like this when it casts them to text.
+        when pg_typeof(payload) = 'text'::regtype and starts_with(payload::text, chr(92) || 'x')
+            and rtrim(substr(payload::text, 3), '0123456789abcdef') = ''
+            and coalesce(headers ->> 'x-outboxd-content-type', 'json') ~* 'json *(;|$)'
+            then 'payload is bytes that were cast to hexadecimal text; pass a string, or set a content type if you mean this text'
         when octet_length(ordering_key) > 1024 then 'ordering_key has more than 1024 bytes'
         when jsonb_typeof(headers) <> 'object' then 'headers is not an object'
         when octet_length(exchange) > 200 then 'exchange has more than 200 bytes'

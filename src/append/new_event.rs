@@ -315,7 +315,9 @@ impl NewEvent {
         if !self.is_binary {
             self.payload_text()?;
         }
-        Ok(())
+        let content_type =
+            self.headers.as_ref().and_then(|headers| headers.get(properties::CONTENT_TYPE)?.as_str());
+        properties::reject_cast_bytes(self.payload_bytes(), content_type)
     }
 
     fn check_headers(&self) -> Result<(), String> {

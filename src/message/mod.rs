@@ -98,6 +98,9 @@ impl Message {
         if !route.headers.is_empty() {
             envelope::add_headers(&mut message.headers, &route.headers, event)?;
         }
+        let own_type = message.headers.get(properties::CONTENT_TYPE).and_then(Value::as_str);
+        properties::reject_cast_bytes(&message.body, own_type.or(route.content_type.as_deref()))
+            .map_err(Outcome::Invalid)?;
         if let Some(template) = &route.body {
             message.body = envelope::body(template, event, &message.body, routing.payload_max)?;
         } else if route.content_type.is_none() && !message.describes_its_body() {

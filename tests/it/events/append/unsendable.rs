@@ -60,6 +60,39 @@ fn an_event_that_would_expire_before_it_is_due_is_rejected() {
     assert_eq!(rows(&mut world.client, "available_at < clock_timestamp()"), [json!([true])]);
 }
 
+/// Returns whether both the SQL function and the library accept the event. They must agree.
+fn is_accepted(world: &mut World, event_type: &str, payload: &str, headers: &Value) -> bool {
+    let sql = "select outbox_append($1, $2, headers => $3::text::jsonb)";
+    let by_sql = world.client.execute(sql, &[&event_type, &payload, &headers.to_string()]);
+    assert!(by_sql.as_ref().err().is_none_or(|error| describe(error).ends_with("(22023)")), "{by_sql:?}");
+    let by_library = NewEvent::new(event_type).payload(payload).headers(headers.clone()).check();
+    assert_eq!(by_sql.is_ok(), by_library.is_ok(), "{payload} {headers}: {by_sql:?} {by_library:?}");
+    by_sql.is_ok()
+}
+
+#[test]
+fn bytes_that_were_cast_to_text_are_refused_unless_a_content_type_says_that_the_text_is_meant() {
+    let mut world = World::new();
+    let queue = world.queue();
+    for (payload, content_type, expected) in [
+        (r"\x7b7d", None, false),
+        (r"\x7b7d", Some("application/cloudevents+json; charset=utf-8"), false),
+        (r"\x7b7d", Some("text/plain"), true),
+        (r"\x7b is a brace", None, true),
+        (r#""\\x7b7d""#, None, true),
+    ] {
+        let headers = json!({"x-outboxd-content-type": content_type});
+        assert_eq!(is_accepted(&mut world, &queue, payload, &headers), expected, "{payload} {headers}");
+    }
+    world.once(&["--min-age", "0s"], 0);
+
+    world.sql(&format!(
+        "insert into event_outbox (event_id, event_type, payload) values ('e', '{queue}', '{{}}'::bytea)"
+    ));
+    assert!(world.once(&["--min-age", "0s"], 75).stderr.contains("hexadecimal"));
+    assert_eq!((world.count("DEAD"), world.arrivals(&queue).len()), (1, 3));
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
