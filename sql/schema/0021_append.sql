@@ -47,7 +47,14 @@ declare
         when available_in >= expires_in then 'it would expire before it is available'
     end;
 begin
-    -- A query is slow, so these two run only for headers that could be wrong.
+    -- A query is slow, so these three run only for headers that could be wrong.
+    if fault is null and headers::text collate "C" ilike '%out%' then
+        select min('header ' || name || ' would not keep the payload secret; write x-outboxd-secret')
+        into fault
+        from jsonb_object_keys(headers) as name
+        where translate(lower(name collate "C"), '_', '-') <> 'x-outboxd-secret'
+            and regexp_replace(lower(name collate "C"), '[^a-z]', '', 'g') ~ 'outbox.*secr|^x?out[boxd]+s[ecrkt]{4,}$';
+    end if;
     if fault is null and headers ?| properties then
         select min('header ' || name || case
             when name = 'x-outboxd-priority' then

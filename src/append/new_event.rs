@@ -8,6 +8,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use serde_json::{Map, Value};
 
+use crate::message::secret::is_misspelt_secret;
 use crate::message::{EXCHANGE_MAX, FRAME_MAX, SECRET, SHORT_STRING_MAX, headers_size, properties};
 
 /// The maximum length of an ordering key, in bytes. The table has the same limit, so that the key fits into its index.
@@ -324,8 +325,11 @@ impl NewEvent {
         let Some(headers) = &self.headers else {
             return Ok(());
         };
-        if !headers.is_object() {
+        let Some(object) = headers.as_object() else {
             return Err("the headers are not a JSON object".into());
+        };
+        if let Some(name) = object.keys().find(|name| is_misspelt_secret(name)) {
+            return Err(format!("header {name} would not keep the payload secret; write {SECRET}"));
         }
         if holds_nul(headers) {
             return Err("the headers hold a NUL, which the database does not store in text".into());

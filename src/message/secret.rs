@@ -21,6 +21,22 @@ pub(crate) fn is_mark(name: &str, mark: &str) -> bool {
     name.len() == mark.len() && name.replace('_', "-").eq_ignore_ascii_case(mark)
 }
 
+/// Returns whether a header's `name` was probably meant as [`SECRET`], and is not. `sql/schema/0021_append.sql` has the
+/// same rule.
+pub(crate) fn is_misspelt_secret(name: &str) -> bool {
+    let letters = name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_lowercase(), "");
+    let has_both_words = letters.split_once("outbox").is_some_and(|(_, rest)| rest.contains("secr"));
+    // These are the two words with letters swapped, doubled or left out.
+    let is_jumbled =
+        letters.strip_prefix('x').unwrap_or(&letters).split_once('s').is_some_and(|(first, second)| {
+            let is_made_of = |word: &str, of: &str| word.chars().all(|letter| of.contains(letter));
+            first.strip_prefix("out").is_some_and(|rest| !rest.is_empty() && is_made_of(rest, "boxd"))
+                && second.len() >= 4
+                && is_made_of(second, "ecrkt")
+        });
+    (has_both_words || is_jumbled) && !is_mark(name, SECRET)
+}
+
 /// Returns whether the stored headers have `mark`. Headers that were too large to be fetched have none.
 pub(crate) fn has_mark(headers: &Headers, mark: &str) -> bool {
     let Headers::Json(text) = headers else { return false };

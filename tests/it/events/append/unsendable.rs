@@ -93,6 +93,31 @@ fn bytes_that_were_cast_to_text_are_refused_unless_a_content_type_says_that_the_
     assert_eq!((world.count("DEAD"), world.arrivals(&queue).len()), (1, 3));
 }
 
+#[test]
+fn a_misspelt_secret_mark_is_refused_but_no_other_header() {
+    let mut world = World::new();
+    for name in [
+        "x-outboxd-secrets",
+        "x-outbox-secret",
+        "outboxd-secret",
+        "xOutboxdSecret",
+        "x-outboxd-secert",
+        "x-outbxd-secret",
+    ] {
+        assert!(!is_accepted(&mut world, "t", "{}", &json!({name: true})), "{name}");
+    }
+    for name in [
+        "x-outboxd-secret",
+        "X_Outboxd_Secret",
+        "x-client-secret-version",
+        "x-outbox-delay-seconds",
+        "x-outboxd-possible-duplicate",
+        "x-outboxd-original-exchange",
+    ] {
+        assert!(is_accepted(&mut world, "t", "{}", &json!({name: "x-outbox-secret"})), "{name}");
+    }
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
