@@ -8,6 +8,37 @@
 {mentions_secret} and case when status in ('WAITING', 'FAILED') then 0 else 1 end = 1 and {is_secret}
     and (status::text in ('PUBLISHED', 'EXPIRED', 'SKIPPED') or status::text = 'DEAD' and {is_overdue}) is true
 
+-- name: expire
+-- Marks unfinished secret events as EXPIRED once their deadline has passed, as `settle::expired` does. No claim takes such
+-- an event while its key is blocked or the broker is down.
+-- Index: the partial index of secret events. Locks: the rows, until the commit. A row that a claim has locked is left to it.
+-- $rows_max int8
+-- $reason text: the new last_error
+-- $reason_in_doubt text: the same, for an event that a queue may have from an earlier attempt
+-- $in_doubt text[]: the last_error of such an event contains one of these texts
+update {table}
+set status = 'EXPIRED',
+    available_at = clock_timestamp(),
+    last_error = left(case
+        when exists (select from unnest($in_doubt) as mark where strpos(last_error::text collate "C", mark) > 0)
+            then $reason_in_doubt
+        else $reason
+    end, {last_error_max})
+where {is_unfinished_secret} and (id = any(array(
+    select id
+    from {table} as found
+    where {is_unfinished_secret} and {is_overdue} is true
+    order by found.id + 0
+    limit $rows_max
+    for no key update skip locked
+))) is true
+returning id::bigint
+
+-- part: is_unfinished_secret
+-- True if an event is secret, and WAITING or FAILED.
+-- Index: the partial index of secret events.
+{mentions_secret} and case when status in ('WAITING', 'FAILED') then 0 else 1 end = 0 and {is_secret}
+
 -- name: erasable
 -- Lists the next rows to erase. Locks: none.
 -- $after int8: the last id of the previous list

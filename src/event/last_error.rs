@@ -219,6 +219,11 @@ pub(crate) fn diverted(returned: &str, column: BlankColumn) -> String {
     }
 }
 
+/// Returns the text for an event whose `limit`, a column or a setting, has passed.
+pub(crate) fn expired(limit: &str) -> String {
+    format!("{limit} passed before it was published")
+}
+
 /// Returns `why` with the prefix which says that a queue may already have the message.
 pub(crate) fn in_doubt(why: &str) -> String {
     format!("{IN_DOUBT}{}", why.trim_start_matches(IN_DOUBT))

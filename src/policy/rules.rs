@@ -37,7 +37,7 @@ pub(crate) fn end_unsent(event: &Row, config: &Settings) -> Option<Settlement> {
 
 /// Returns the settlement for an event whose `limit`, a column or a setting, has passed.
 pub(super) fn expired(event: &Row, limit: &str) -> Settlement {
-    let why = format!("{limit} passed before it was published");
+    let why = last_error::expired(limit);
     Settlement::Expired { reason: last_error::keeping_in_doubt_mark(event.last_error.as_deref(), why) }
 }
 

@@ -11,6 +11,7 @@ use super::query::{Query, if_denied, read_fact, read_rows};
 use crate::config::TableName;
 use crate::error::remedy::{Command, Remedy};
 use crate::error::{Error, Kind, Result};
+use crate::event::last_error::{self, IN_DOUBT_MARKS};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Capabilities, SecretIndex, quote_identifier, quoted_table, values};
 use crate::outbox::table::init_command;
@@ -86,6 +87,8 @@ pub(crate) fn erase(outbox: &mut Outbox, is_cancelled: impl Fn() -> bool) -> Res
     }
     outbox.with_session(|pooled| pooled.session.ensure_writable())?;
 
+    // A table that rejects this update must not keep the finished events from being erased.
+    let expired = expire(outbox, &is_cancelled);
     let mut erased = 0;
     let mut rejected = Vec::new();
     let mut after = i64::MIN;
@@ -101,8 +104,30 @@ pub(crate) fn erase(outbox: &mut Outbox, is_cancelled: impl Fn() -> bool) -> Res
     }
     match rejected.first() {
         Some(&row) => Err(rejection(row)),
-        None => Ok(erased),
+        None => expired.and(Ok(erased)),
     }
+}
+
+/// Marks the secret events as EXPIRED whose deadline has passed while they wait, so that they can be erased.
+fn expire(outbox: &mut Outbox, is_cancelled: impl Fn() -> bool) -> Result<()> {
+    let reason = last_error::expired("expired_at");
+    while !is_cancelled() {
+        let parameters = values![
+            rows_max = BATCH_ROWS,
+            reason = reason.clone(),
+            reason_in_doubt = last_error::in_doubt(&reason),
+            in_doubt = IN_DOUBT_MARKS.to_vec()
+        ];
+        let rows =
+            Query::new("updating the table", sql::erase::EXPIRE, parameters).changing().rows(outbox)?;
+        if !rows.is_empty() {
+            log::warn!("secret events have expired before they could be sent: {}", rows.len());
+        }
+        if sql::bigint(rows.len()) < BATCH_ROWS {
+            break;
+        }
+    }
+    Ok(())
 }
 
 fn erase_rows(outbox: &mut Outbox, rows: &[i64], rejected: &mut Vec<i64>) -> Result<u64> {

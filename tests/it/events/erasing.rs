@@ -86,6 +86,27 @@ fn once_erases_the_secret_events_that_nobody_needs_and_no_others() {
 }
 
 #[test]
+fn a_secret_event_behind_a_blocked_key_expires_and_is_erased_at_its_deadline() {
+    let mut world = routed(World::new());
+    write(&mut world, "head", "DEAD", "null", "null");
+    write(&mut world, "overdue", "WAITING", MARK, PAST);
+    write(&mut world, "unconfirmed", "WAITING", MARK, PAST);
+    write(&mut world, "in time", "WAITING", MARK, "now() + interval '1 hour'");
+    write(&mut world, "plain", "WAITING", "null", PAST);
+    world.sql(
+        "update event_outbox set ordering_key = 'k';
+         update event_outbox set last_error = 'nacked by the broker' where event_id = 'unconfirmed'",
+    );
+    run_as(&world, &world.database.url, &["once"]);
+    assert_eq!(
+        (kept(&mut world), world.count("EXPIRED")),
+        (vec!["head".into(), "in time".into(), "plain".into()], 2)
+    );
+    let errors = [2, 3].map(|row| world.row(row).last_error.unwrap());
+    assert_eq!(errors[1], format!("possibly delivered; {}", errors[0]));
+}
+
+#[test]
 fn each_batch_reads_only_its_own_rows() {
     let mut world = routed(World::new());
     world.sql(&format!(
