@@ -94,6 +94,13 @@ end loop;
 end
 $do$;
 
+-- part: no_statistics
+-- Keeps ANALYZE from copying payloads into pg_stats, where a secret would outlast its erasing. This is PL/pgSQL for `close`.
+-- A table that has been in use is left alone, because it would keep its old samples for ever.
+if is_new then
+    alter table {table} alter payload set statistics 0;
+end if;
+
 -- name: exposed
 -- Returns PUBLIC and the visitors' roles that may use the table's rows, or null if there are none. A role is left out if
 -- row security is enabled and no policy admits the role. `is_open` is false if the roles may only append events, for

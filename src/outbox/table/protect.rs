@@ -18,9 +18,9 @@ const ABOUT_GUARD: &str = "\
 -- This block keeps a generated migration from dropping the table with its unsent events.
 ";
 
-/// Returns the SQL that takes the visitors' default privileges from an outbox that has just been created.
+/// Returns the SQL that keeps visitors from an outbox that has just been created, and its payloads out of `pg_stats`.
 pub(super) fn close_new_outbox(table: &TableName) -> String {
-    closing(table, "{is_new_outbox}", "")
+    closing(table, "{is_new_outbox}", &ddl::named(&with_parts("{no_statistics}"), table))
 }
 
 /// Returns SQL that runs `create`, and takes the visitors' default privileges from `table` if that has created it.
