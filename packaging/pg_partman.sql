@@ -3,7 +3,7 @@
 --
 -- Afterwards, events older than four days are in the default partition, which is never dropped. Move them out by
 -- repeating this until it returns 0:
---     select partman.partition_data_time('public.event_outbox_published');
+--     select partman.partition_data_time('outbox_history.event_outbox_published');
 --
 -- Then run this every day:
 --     call partman.run_maintenance_proc();
@@ -24,17 +24,18 @@ create schema partman;
 create extension pg_partman schema partman;
 
 -- pg_partman creates a default partition of its own.
-alter table event_outbox_published detach partition event_outbox_published_default;
-alter table event_outbox_published_default rename to event_outbox_before;
+alter table outbox_history.event_outbox_published
+    detach partition outbox_history.event_outbox_published_default;
+alter table outbox_history.event_outbox_published_default rename to event_outbox_before;
 select partman.create_parent(
-    p_parent_table => 'public.event_outbox_published', p_control => 'published_at', p_interval => '1 day'
+    p_parent_table => 'outbox_history.event_outbox_published', p_control => 'published_at', p_interval => '1 day'
 );
 -- With pg_partman 4.7, use this call instead:
--- select partman.create_parent('public.event_outbox_published', 'published_at', 'native', 'daily');
-insert into event_outbox_published overriding system value table event_outbox_before;
-drop table event_outbox_before;
+-- select partman.create_parent('outbox_history.event_outbox_published', 'published_at', 'native', 'daily');
+insert into outbox_history.event_outbox_published overriding system value table outbox_history.event_outbox_before;
+drop table outbox_history.event_outbox_before;
 
 update partman.part_config
 set retention = '30 days', retention_keep_table = false, infinite_time_partitions = true
-where parent_table = 'public.event_outbox_published';
+where parent_table = 'outbox_history.event_outbox_published';
 commit;

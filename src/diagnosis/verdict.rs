@@ -13,7 +13,7 @@ use crate::outbox::copies::surroundings;
 use crate::outbox::inspect::{self, Peers};
 use crate::outbox::operate::alert_facts::AlertFacts;
 use crate::outbox::read_only::read_only_scope;
-use crate::outbox::table::order;
+use crate::outbox::table::{order, protect};
 use crate::publisher::{CLOSE_MAX, ConnectedNode, Session, State};
 use crate::source::{Counting, grouped};
 
@@ -117,7 +117,8 @@ fn check_database(
     findings.extend(alerts::of_events(&facts, late_after, settings));
     // The role that watches need not be the relay's, so its own privileges raise no alert.
     findings.extend(secrets::unerased(outbox, late_after, false)?.filter(Finding::is_error));
-    for finding in order::errors(outbox)? {
+    let open = protect::open_to_visitors(outbox)?;
+    for finding in order::errors(outbox)?.into_iter().chain(open) {
         findings.push(alerts::pointing_to_check(finding.item, finding, table));
     }
     for survey in sources::survey(outbox, Counting::Late(late_after))? {

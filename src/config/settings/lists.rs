@@ -9,7 +9,7 @@ use crate::message::SHORT_STRING_MAX;
 pub(super) const LIST: &str = "NAMES";
 
 /// The items of the alerts that can be switched off. The others say that a server or a named queue cannot be looked at.
-const IGNORABLE_ALERTS: [&str; 19] = [
+const IGNORABLE_ALERTS: [&str; 20] = [
     "due",
     "refused",
     "dead",
@@ -19,6 +19,7 @@ const IGNORABLE_ALERTS: [&str; 19] = [
     "future",
     "unerased",
     "order",
+    "grants",
     "row_security",
     "read_only",
     "source",

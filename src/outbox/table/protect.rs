@@ -5,9 +5,11 @@ use postgres::Client;
 use super::definition::Relation;
 use super::{QueryResult, ddl, init_command};
 use crate::config::TableName;
+use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::error::item;
 use crate::error::remedy::{Command, Remedy};
+use crate::outbox::Outbox;
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, schema, values, with_parts};
 
 const ABOUT_CLOSING: &str = "\
@@ -56,6 +58,14 @@ pub(super) fn findings(
         ));
     }
     Ok(findings)
+}
+
+/// Returns the error for `outboxd alerts` if visitors may read, change or delete events. A dump and a new partition do
+/// not keep what `init` has revoked.
+pub(crate) fn open_to_visitors(outbox: &mut Outbox) -> Result<Option<Finding>> {
+    let table = outbox.table().clone();
+    let finding = outbox.ask("reading the table's privileges", move |client| exposed(client, &table))?;
+    Ok(finding.filter(Finding::is_error))
 }
 
 /// Returns an error if visitors may read, change or delete events, and a warning if they may only append them.

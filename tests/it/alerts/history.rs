@@ -41,7 +41,7 @@ fn rows_read(world: &mut World) -> i64 {
 fn no_regular_look_locks_the_published_partitions_of_the_manual() {
     let mut world = world_of(layout());
     let mut holder = world.database.connect();
-    holder.batch_execute("begin; lock table event_outbox_published_default").unwrap();
+    holder.batch_execute("begin; lock table outbox_history.event_outbox_published_default").unwrap();
     assert_quiet(&world, &[]);
     write(&mut world, 1, "status", "'DEAD'");
     assert_alerts(&world, &[], 75, &["dead"]);

@@ -225,13 +225,14 @@ mod slow {
         let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
         world.sql(layout);
         init(&world.database.url);
-        for partition in ["event_outbox_unpublished", "event_outbox_published_default"] {
+        for partition in ["public.event_outbox_unpublished", "outbox_history.event_outbox_published_default"]
+        {
             world.sql(&format!("alter table {partition} set unlogged"));
-            warns_until_fixed(&mut world, &format!("table public.{partition} is UNLOGGED"));
+            warns_until_fixed(&mut world, &format!("table {partition} is UNLOGGED"));
         }
         for year in 2001..=2022 {
             world.sql(&format!(
-                "create unlogged table of_{year} partition of event_outbox_published \
+                "create unlogged table of_{year} partition of outbox_history.event_outbox_published \
                  for values from ('{year}-01-01') to ('{year}-12-31')"
             ));
         }

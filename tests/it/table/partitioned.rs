@@ -93,7 +93,7 @@ fn the_pg_partman_script_lets_a_row_be_moved_with_its_id() {
     let id = world.insert(&queue, "{}");
     world.once(&[], 0);
     world.sql(
-        "with moved as (delete from event_outbox_published_default returning *)
+        "with moved as (delete from outbox_history.event_outbox_published_default returning *)
         insert into event_outbox table moved",
     );
     assert_eq!(world.row(id).status, "PUBLISHED");
@@ -266,7 +266,7 @@ mod slow {
         for (change, words) in [
             ("drop index event_outbox_unfinished", "may read all 9 MiB"),
             (
-                "drop table event_outbox_published_default",
+                "drop table outbox_history.event_outbox_published_default",
                 "no partition for an event whose status changes to PUBLISHED",
             ),
             ("grant select on event_outbox_unpublished to public", "event_outbox_unpublished from public"),
@@ -307,7 +307,7 @@ mod slow {
         assert_eq!(init(&world, 0), COMPLETED);
         let sql = "create table later (like event_outbox including constraints, check (status = 'PUBLISHED'));
         alter table later alter published_at set not null;
-        alter table event_outbox_published attach partition later for values from ('2020-01-01') to (maxvalue)";
+        alter table outbox_history.event_outbox_published attach partition later for values from ('2020-01-01') to (maxvalue)";
         world.sql(sql);
         let role = world.create_role("select, update");
         assert_eq!(complaints(&world), "");

@@ -188,10 +188,13 @@ fn new_tables_are_closed_to_visitors_and_an_open_outbox_fails_check() {
             assert!(may(&mut world, "authenticated", statement), "{statement}");
         }
         assert!(!complaints(&world).contains("error"));
+        assert_eq!(world.outboxd(&["alerts"]).code, Some(0));
 
         world.sql("grant all on event_outbox to anon, authenticated");
         let said = complaints(&world);
         assert!(said.starts_with("error grants table event_outbox is open to anon, authenticated"), "{said}");
+        let alerts = world.outboxd(&["alerts"]);
+        assert!(alerts.code == Some(75) && alerts.stdout.contains("is open to anon"), "{alerts:?}");
         world.sql(said.rsplit(": ").next().unwrap());
         assert_eq!(complaints(&world), "");
 
@@ -204,4 +207,14 @@ fn new_tables_are_closed_to_visitors_and_an_open_outbox_fails_check() {
             assert_eq!(complaints(&world).contains("is open to"), stays_open);
         }
     }
+
+    let mut world = with_web_api(&server);
+    world.sql(layout());
+    COMMAND(&mut world, &[]);
+    world.sql(
+        "create table outbox_history.later partition of outbox_history.event_outbox_published
+         for values from ('2030-01-01') to (maxvalue)",
+    );
+    assert!(!may(&mut world, "anon", "table outbox_history.later"));
+    assert_eq!(complaints(&world), "");
 }

@@ -88,7 +88,9 @@ impl Case {
             Table::WithoutPrimaryKey => {
                 sql(&ORIGINAL.replace("integer generated", "bigint generated").replace(" primary key", ""))
             }
-            Table::Partitioned => sql(&format!("{}; {}", layout(), days_of("event_outbox_published"))),
+            Table::Partitioned => {
+                sql(&format!("{}; {}", layout(), days_of("outbox_history.event_outbox_published")))
+            }
             Table::PartitionedByCreation => sql(&by_creation("id, created_at")),
         }
         // Some of the other indexes need columns that `init` adds, so `init` runs first in any case.

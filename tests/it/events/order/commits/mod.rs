@@ -160,7 +160,7 @@ fn restored_rows_keep_their_ids_and_a_retried_event_keeps_its_place() {
 fn a_commit_does_not_wait_behind_the_drop_of_a_published_partition() {
     let mut world = shop(layout());
     let mut maintenance = world.database.connect();
-    maintenance.batch_execute("begin; lock table event_outbox_published").unwrap();
+    maintenance.batch_execute("begin; lock table outbox_history.event_outbox_published").unwrap();
     let mut slow = writer(&world);
     slow.batch_execute(&format!("begin; {}", append("b", "k"))).unwrap();
     writer(&world).batch_execute(&append("a", "k")).unwrap();
