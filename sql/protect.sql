@@ -147,7 +147,7 @@ where relation.oid in (select relid from {tree})
 -- database. Returns null if there is none. Reads the catalog only.
 select string_agg(distinct tool, ' or ' order by tool)
 from (
-    values ('Drizzle', null, '__drizzle_migrations'), ('Prisma', 'prisma_contract', 'marker')
+    values ('Drizzle', null, '__drizzle_migrations'), ('MikroORM', null, 'mikro_orm_migrations'), ('Prisma', 'prisma_contract', 'marker')
 ) as tools (tool, version_schema, version_table)
 where exists (
     select

@@ -393,6 +393,7 @@ fn init_warns_once_of_a_migration_tool_that_can_drop_the_new_table_in_spite_of_i
         ("alembic_version", None),
         ("_prisma_migrations", None),
         ("drizzle.__drizzle_migrations", Some("Drizzle")),
+        ("mikro_orm_migrations", Some("MikroORM")),
         ("prisma_contract.marker", Some("Prisma")),
         ("marker", None),
         ("flyway_schema_history", None),
