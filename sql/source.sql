@@ -387,8 +387,8 @@ from (
 -- name: move_rows
 -- Moves a batch in one round trip, and returns the number of its rows. It stops before the first row that is locked,
 -- has changed or cannot become an event, and takes no row if another relay is moving rows of the table. It fails if the
--- outbox already has one of the event ids, or if a row is not appended or stays pending. {mark} is `update_valid` or
--- `delete_valid`.
+-- outbox already has one of the event ids, if a row is not appended or stays pending, or if an event would overtake
+-- others. {mark} is `update_valid` or `delete_valid`.
 with recursive outboxd_lock as (
     select {mover_lock} as is_ours
 ), {read_rows fault is null and (select is_ours from outboxd_lock)}, outboxd_valid as not materialized (
@@ -396,17 +396,30 @@ with recursive outboxd_lock as (
 ), outboxd_appended as (
     {insert_events}
     select {event_values}, null from outboxd_valid order by number
-    returning 1
+    returning id, ordering_key
 ), outboxd_marked as (
     {mark}
 )
-select taken, {assert taken = appended and taken = done}, set_config('outboxd.marked', marked::text, true) is null
+select taken, {assert taken = appended and taken = done and not overtakes}, set_config('outboxd.marked', marked::text, true) is null
 from (select count(*) as taken from outboxd_valid) as valid_rows
-cross join (select count(*) as appended from outboxd_appended) as appended
+cross join (select count(*) as appended, {overtakes} as overtakes from outboxd_appended) as appended
 cross join (
     select count(*) filter (where not is_pending) as done, coalesce(array_remove(array_agg(marked), null), '{}') as marked
     from outboxd_marked
 ) as marked
+
+-- part: overtakes
+-- True if an event with a key in `outboxd_appended` has got a lower id than an unfinished or DEAD event. The statement sees
+-- only events that were committed before it drew its ids, so the sequence must be behind the table, as during a restore.
+-- Index: the partial indexes on the ids of unfinished rows, and on the ids of FAILED and DEAD rows.
+exists (
+    select
+    from (select min(id) as first_id from outboxd_appended where ordering_key <> '') as outboxd_new, lateral (
+        (select from {table} where status in ('WAITING', 'FAILED') and id > first_id order by id limit 1)
+        union all
+        (select from {table} where status in ('FAILED', 'DEAD') and id > first_id order by id limit 1)
+    ) as outboxd_older
+)
 
 -- name: set_batch
 -- Stores a batch in a setting of the transaction. `move_rows` then has the same text for each batch, and can be prepared.
@@ -498,16 +511,20 @@ where event_id::text = any ($sent_before) and (status::text = 'DEAD') is true
 -- Appends an event to the outbox for each of the given rows of the source, in the given order. The rows are already
 -- locked. An event in $sent_before is left out if the outbox still has a row for it. That is the case if the event was
 -- DEAD, because the statement `resend` then makes the existing row due instead of deleting it.
--- Index: the outbox's index on event_id.
+-- Index: the outbox's index on event_id, and as in `overtakes`.
 -- $sent_before text[]: the ids of events that were moved to the outbox before, and are to be sent again
 -- $resent text: the last_error of the events that are sent again
-{insert_events}
-select {event_values}, case when event_id = any ($sent_before) then left($resent, {last_error_max}) end
-from {given_rows}
-cross join lateral (select {source_event} from {source} where {is_given} offset 0) as event
-where event.event_id <> all ($sent_before)
-    or not exists (select from {table} as kept where kept.event_id::text = event.event_id collate "default" offset 0)
-order by outboxd_number
+with outboxd_appended as (
+    {insert_events}
+    select {event_values}, case when event_id = any ($sent_before) then left($resent, {last_error_max}) end
+    from {given_rows}
+    cross join lateral (select {source_event} from {source} where {is_given} offset 0) as event
+    where event.event_id <> all ($sent_before)
+        or not exists (select from {table} as kept where kept.event_id::text = event.event_id collate "default" offset 0)
+    order by outboxd_number
+    returning id, ordering_key
+)
+select count(*) as appended, {overtakes} as overtakes from outboxd_appended
 
 -- name: is_on_id
 -- Returns whether the given unique index of the outbox, or of one of its partitions, includes the column id.

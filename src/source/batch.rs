@@ -122,12 +122,24 @@ impl SourceBatch {
         }
 
         let shared = values![rows = &rows, sent_before = &sent_before, resent = RESENT];
-        let mut changed = |sql| {
-            let result = client.changed(&table.sql(sql), values![].or(&shared));
-            result.or_else(|error| Err(outbox_fault(client, table, error)?))
-        };
-        let revived = if sent_before.is_empty() { 0 } else { changed(source::RESEND)? };
-        if revived + changed(source::APPEND)? < rows.len() as u64 {
+        let mut revived = 0;
+        if !sent_before.is_empty() {
+            let result = client.changed(&table.sql(source::RESEND), values![].or(&shared));
+            revived = result.or_else(|error| Err(outbox_fault(client, table, error)?))?;
+        }
+        let result = client.row(&table.sql(source::APPEND), shared);
+        let result = result.or_else(|error| Err(outbox_fault(client, table, error)?))?;
+        if result.try_get("overtakes")? {
+            return Err(Fault::Table(problem(
+                "the outbox's sequence is behind its ids, as during a restore, so new events would overtake older ones",
+                Remedy::step(
+                    "wait for the restore to end; if none is running, run",
+                    init_command(&table.config.database.table),
+                ),
+            )));
+        }
+        let appended: i64 = result.try_get("appended")?;
+        if revived + appended.unsigned_abs() < rows.len() as u64 {
             return Err(Fault::SomeRow(problem(
                 "inserting the row's event into the outbox had no effect",
                 "check whether a trigger on the outbox discards the insert",

@@ -129,6 +129,26 @@ fn no_row_is_moved_into_an_outbox_that_a_restore_has_not_indexed_yet() {
 }
 
 #[test]
+fn no_row_with_a_key_is_moved_while_the_sequence_is_behind_the_restored_events() {
+    for status in ["WAITING", "DEAD"] {
+        let mut app = App::new(&[]);
+        app.sql(&format!(
+            "insert into event_outbox (id, event_id, event_type, payload, ordering_key, status, available_at)
+                 overriding system value values (5000, 'e', 't', '{{}}', 'k', '{status}', 'tomorrow');
+             insert into app (body) values ('no key')"
+        ));
+        app.once(&[], 0);
+        app.sql("insert into app (body, key) values ('newer', 'k')");
+        says(&app.once(&[], 78).stderr, &["would overtake", "outboxd init"]);
+        assert_eq!(app.pending(), 1);
+
+        crate::world::init(&app.database.url);
+        app.once(&[], 0);
+        assert_eq!((app.pending(), app.bodies()), (0, vec!["no key".into()]));
+    }
+}
+
+#[test]
 fn bytes_do_not_pass_through_an_encoding_that_could_change_them() {
     let mut app = App::on(World::in_encoding("EUC_JP"), &[]);
     app.sql("insert into app (body) values ('text')");
