@@ -15,6 +15,9 @@ use crate::outbox::table::init_command;
 
 const TIME_KEYS: [&str; 3] = ["created_at", "available_at", "expired_at"];
 
+/// These keys may pass a time without a zone on as it is.
+const TEXT_KEYS: [&str; 2] = ["payload", "headers"];
+
 /// Fails if no row of the table may be moved.
 pub(super) fn ensure_safe(pooled: &mut PooledSession, table: &DescribedTable) -> SourceResult<()> {
     let facts = &table.facts;
@@ -63,7 +66,7 @@ fn type_of<'a>(types: Option<&'a SimpleQueryRow>, key: &str) -> Option<&'a str> 
     types?.try_get(key).ok()?
 }
 
-/// Fails if the session's time zone decides when a row is pending, or which time its event gets.
+/// Fails if the session's time zone decides when a row is pending, or a time in its event.
 fn ensure_zoned(table: &DescribedTable, types: Option<&SimpleQueryRow>) -> SourceResult<()> {
     let columns = &table.facts.zoneless_columns;
     let mut keys = Vec::new();
@@ -79,6 +82,7 @@ fn ensure_zoned(table: &DescribedTable, types: Option<&SimpleQueryRow>) -> Sourc
             keys.push(key);
         }
     }
+    keys.extend(TEXT_KEYS.into_iter().filter(|key| zone::casts_to_moment(&table.expression(key), columns)));
     if zone::compares_with_clock(&table.expression("pending"), columns) {
         keys.push("the condition `pending`");
     }

@@ -34,6 +34,15 @@ pub(super) fn converts_column(expression: &str, columns: &Zoneless) -> bool {
     lacks_zone(&tokens(expression), columns)
 }
 
+/// Returns whether an expression casts one of the timestamps or dates to `timestamptz`, before it has named a zone.
+pub(super) fn casts_to_moment(expression: &str, columns: &Zoneless) -> bool {
+    let sql = &tokens(expression);
+    uses(sql, &columns.timestamps).chain(uses(sql, &columns.dates)).any(|index| {
+        let is_cast_first = is_at(sql, index + 1, &[":", "as"]) || zoned_operand(sql, index).is_none();
+        is_cast_first && matches!(first_conversion(sql, index), Some(Conversion::Moment))
+    })
+}
+
 /// Returns whether an expression uses one of the text columns.
 pub(super) fn reads_text(expression: &str, columns: &Zoneless) -> bool {
     uses(&tokens(expression), &columns.texts).next().is_some()
@@ -239,6 +248,22 @@ mod tests {
             ("case when body = 'reminder' then zoned end", false),
         ] {
             assert_eq!(converts_column(expression, &columns()), expected, "{expression}");
+        }
+    }
+
+    #[test]
+    fn a_payload_depends_on_the_zone_only_if_it_casts_a_zoneless_column_to_timestamptz() {
+        for (expression, expected) in [
+            ("to_char(created_at::timestamptz at time zone 'UTC', 'HH24:MI')", true),
+            ("json_build_object('at', cast(day as timestamp with time zone))", true),
+            ("timezone('UTC', created_at::timestamptz)", true),
+            ("coalesce(sent_at, created_at)::timestamptz", true),
+            ("json_build_object('at', created_at, 'now', '2020-01-01'::timestamptz)::text", false),
+            ("to_jsonb(created_at::date)", false),
+            ("(created_at at time zone 'UTC')::timestamptz", false),
+            ("body", false),
+        ] {
+            assert_eq!(casts_to_moment(expression, &columns()), expected, "{expression}");
         }
     }
 

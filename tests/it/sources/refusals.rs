@@ -47,6 +47,7 @@ fn a_time_without_a_zone_is_refused_until_time_zone_is_set() {
         ("expired_at", "moment"),
         ("expired_at", "extra::timestamp"),
         ("created_at", "zoned at time zone 'UTC'"),
+        ("payload", "json_build_object('at', at::timestamptz)"),
     ] {
         app.configure(&app.source(&[(key, sql)]));
         app.assert_refused(&format!("without a time zone (in {key})"));
@@ -59,6 +60,10 @@ fn a_time_without_a_zone_is_refused_until_time_zone_is_set() {
     app.configure(&format!("time_zone = 'UTC'\n{reminder}"));
     app.once(&[], 0);
     assert_eq!(app.pending(), 1, "the reminder waits");
+
+    app.configure(&app.source(&[("payload", "json_build_object('at', at)")]));
+    app.once(&[], 0);
+    assert_eq!(app.pending(), 0, "a time that is passed on as it is needs no zone");
 }
 
 #[test]
