@@ -202,7 +202,12 @@ fn inspect_table(
 ) {
     let findings = match relay.table_findings(trouble) {
         Ok(findings) => findings,
-        Err(error) => return log::debug!("{error}"),
+        Err(error) if trouble.is_some() => return log::debug!("{error}"),
+        // Without this look, nothing shows that row security hides events.
+        Err(error) => {
+            lock(run).unusable.get_or_insert(error);
+            return;
+        }
     };
 
     // A finding that is an error is not logged here, because it is printed at the end as the command's error. If the

@@ -38,6 +38,22 @@ fn commands_fail_without_a_policy_and_warn_if_a_policy_may_hide_rows() {
 }
 
 #[test]
+fn once_fails_if_it_cannot_tell_whether_a_policy_hides_events() {
+    let mut world = World::new();
+    world.insert("hidden", "{}");
+    let role = world.create_role("select, update");
+    world.database.url = role.url;
+    world.sql(
+        "alter table event_outbox enable row level security; create policy own on event_outbox using (event_type = 'own');
+         revoke select on pg_policy from public",
+    );
+    world.once(&[], 77);
+
+    world.sql("alter table event_outbox disable row level security; delete from event_outbox");
+    world.once(&[], 0);
+}
+
+#[test]
 fn a_tenant_skips_a_named_event_without_reading_the_rows_of_other_tenants() {
     let mut world = World::new();
     world.sql("alter table event_outbox enable row level security, set (autovacuum_enabled = off)");
