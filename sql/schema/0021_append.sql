@@ -78,7 +78,14 @@ begin
                 case jsonb_typeof(value)
                     when 'null' then 1
                     when 'boolean' then 2
-                    when 'number' then 9
+                    -- A number that neither an integer nor a double is sure to hold counts as a string.
+                    when 'number' then case
+                        when value::text ~ '^-?[0-9]{1,40}$' and abs(value::numeric) > 9223372036854775807
+                            or value::text !~ '^-?[0-9]{1,40}$' and length(replace(btrim(value::text, '-0.'), '.', '')) > 15
+                            or length(value::text) > 309
+                            then 5 + length(value::text)
+                        else 9
+                    end
                     when 'string' then 5 + octet_length(value #>> '{}')
                     when 'array' then 5
                     else 5 + (select coalesce(sum(1 + octet_length(name)), 0) from jsonb_object_keys(value) as name)

@@ -21,7 +21,7 @@ pub(super) const FINGERPRINTS: [&str; 9] = [
     "3f46003ef94a3d5e", // 0013_append
     "2553d3fde05278ad", // 0015_append
     "bd94d45cbab9ed58", // 0018_append
-    "f55d4880e0478923", // 0021_append
+    "4666b3718dafd48f", // 0021_append
     "11884555f3b73831", // 0022_order_at_commit
 ];
 

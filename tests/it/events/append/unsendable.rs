@@ -94,6 +94,26 @@ fn bytes_that_were_cast_to_text_are_refused_unless_a_content_type_says_that_the_
 }
 
 #[test]
+fn a_number_that_is_sent_as_a_string_counts_as_one_towards_the_size_of_the_headers() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let mut append = |number: &str| {
+        let headers =
+            format!(r#"{{"a": [{}], "b": "{}"}}"#, vec![number; 1900].join(","), "x".repeat(100_000));
+        world
+            .client
+            .execute("select outbox_append($1, '{}', headers => $2::text::jsonb)", &[&queue, &headers])
+    };
+    for number in ["9223372036854775808", "0.1234567890123456789", "1e-400", &"7".repeat(77)] {
+        assert!(describe(&append(number).unwrap_err()).contains("takes more than"), "{number}");
+    }
+    for number in ["9223372036854775807", "-123456789.123456", "1e300"] {
+        append(number).unwrap();
+    }
+    world.once(&["--min-age", "0s"], 0);
+}
+
+#[test]
 fn a_misspelt_secret_mark_is_refused_but_no_other_header() {
     let mut world = World::new();
     for name in [
