@@ -338,7 +338,8 @@ impl Relay {
                 continue;
             }
 
-            let next = self.engine.next_tick(&self.walk, &tick, &mut next_poll);
+            let next =
+                self.engine.next_tick(&self.walk, &tick, self.sources.moved_until.take(), &mut next_poll);
             let deferred = self.walk.deferred_until().filter(|at| *at < next && tick.trouble.is_none());
             let is_woken = self.idle(&tick, deferred.unwrap_or(next), stop);
             self.walk.set_between_polls(deferred.is_some() && !is_woken && Instant::now() < next);

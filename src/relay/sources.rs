@@ -40,6 +40,8 @@ const WAKE_UP: Duration = Duration::from_millis(5);
 #[derive(Default)]
 pub(super) struct Sources {
     pub(super) mover: Mover,
+    /// The moment at which the move of the last tick ended, if that tick had one.
+    pub(super) moved_until: Option<Instant>,
 }
 
 impl Sources {
@@ -98,7 +100,7 @@ impl Sources {
             let is_halted = || halts.iter().any(Stop::requested);
             let moved = mover.move_rows(outbox, rows_max, &Flow::new(&shared, &is_halted));
             pause.set(mover.has_more());
-            Ok((mover, moved))
+            Ok((mover, moved, Instant::now()))
         });
         drain_beside(MoveThread { sources: self, borrower, task, halt }, engine, walk, unsettled, stop)
     }
@@ -184,15 +186,18 @@ pub(super) fn drain_beside<T: Store, B: Connector>(
     }
 }
 
+/// The mover, the result of its move, and the moment at which that ended.
+type MoveEnd = (Mover, Result<Moved>, Instant);
+
 struct MoveThread<'a> {
     sources: &'a mut Sources,
     borrower: Outbox,
-    task: Task<(Mover, Result<Moved>)>,
+    task: Task<MoveEnd>,
     halt: Stop,
 }
 
 impl RunningMove<Engine> for MoveThread<'_> {
-    type End = Result<(Mover, Result<Moved>)>;
+    type End = Result<MoveEnd>;
 
     fn wait(&mut self, until: Instant) -> Option<Self::End> {
         self.borrower.take_back_pool(&self.task, until)
@@ -208,8 +213,9 @@ impl RunningMove<Engine> for MoveThread<'_> {
 
     fn finish(self, end: Self::End, engine: &mut Engine) -> Result<()> {
         engine.table.outbox.take_back_session(self.borrower);
-        let (mover, moved) = end?;
+        let (mover, moved, ended) = end?;
         self.sources.mover = mover;
+        self.sources.moved_until = Some(ended);
         self.sources.record(engine, moved?);
         Ok(())
     }

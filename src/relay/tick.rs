@@ -101,12 +101,21 @@ impl<T: Store, B: Connector> Engine<T, B> {
     }
 
     /// Returns the time of the next tick: the next poll, or sooner if more events are due or a server has an outage.
-    pub(super) fn next_tick(&self, walk: &Walk, tick: &Tick, next_poll: &mut Instant) -> Instant {
+    ///
+    /// A poll that became due during the tick is skipped, because the drain has found its events. But the drain does not
+    /// look at the sources, so a poll that became due after `moved_until` still runs.
+    pub(super) fn next_tick(
+        &self,
+        walk: &Walk,
+        tick: &Tick,
+        moved_until: Option<Instant>,
+        next_poll: &mut Instant,
+    ) -> Instant {
         let now = clock::now();
         let interval = self.config.interval;
         // A tick between two polls only continues a paused search. If a poll became due during such a tick, that poll
         // must still run.
-        while *next_poll <= now && !walk.is_between_polls() {
+        while *next_poll <= moved_until.unwrap_or(now) && !walk.is_between_polls() {
             *next_poll += interval;
         }
         match self.report.health.retry_after(interval) {

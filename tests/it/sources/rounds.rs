@@ -81,3 +81,27 @@ fn all_tenants_that_lacked_a_column_are_served_by_the_first_poll_after_their_mig
     }
     assert_eq!(relay.tick(&Stop::new()).tally.published, 12);
 }
+
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_poll_that_falls_due_after_the_move_and_during_the_drain_is_not_skipped() {
+        let mut app = App::new(&[]);
+        app.sql(
+            "insert into app (body) values ('first');
+             create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(11); return new; end';
+             create trigger slow before update on event_outbox for each row when (new.payload = 'first') execute function slow()",
+        );
+        let relay = app.start(&["--interval", "10s"]);
+        app.await_true("select count(*) = 1 from app where sent", &relay);
+        app.await_true("select count(*) = 1 from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'", &relay);
+        app.sql("insert into app (body) values ('second')");
+        app.await_published(2, &relay);
+        // The second event is created at its move. That is after 11 s, and would be after 20 s if the poll were skipped.
+        let seconds = app
+            .number("select extract(epoch from max(created_at) - min(created_at))::int8 from event_outbox");
+        assert!(seconds < 18, "{seconds} s");
+    }
+}

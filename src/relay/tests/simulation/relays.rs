@@ -105,7 +105,7 @@ fn run(engine: &mut ModelEngine<'_>, source: Option<&ModelSource>, stop: &Stop, 
             Some(source) if !walk.is_between_polls() => source.tick(engine, &mut walk, stop, pause),
             _ => engine.tick(&mut walk, DrainMode::Poll, stop),
         };
-        let next = engine.next_tick(&walk, &tick, &mut next_poll);
+        let next = engine.next_tick(&walk, &tick, None, &mut next_poll);
         let deferred = walk.deferred_until().filter(|at| *at < next && tick.trouble.is_none());
         let until = deferred.unwrap_or(next);
         while !(engine.maintain_broker()
