@@ -8,6 +8,7 @@ set search_path = pg_catalog, pg_temp
 set plan_cache_mode = force_generic_plan
 set enable_seqscan = off
 set enable_bitmapscan = off
+set enable_sort = off
 set jit = off
 as $body$
 #variable_conflict use_variable
@@ -18,14 +19,20 @@ declare
     drawn bigint;
 begin
     declare
-        outbox constant regclass := to_regclass($name${table}$name$);
+        -- outboxd finds the name of the table after this assignment.
+        outbox regclass := null;
         first_id bigint;
         last_id bigint;
         ids regclass;
         own_xid constant xid8 := pg_current_xact_id();
+        -- These arrays have the table and the place of each event that needs a new id.
+        late_tables oid[];
+        late_places tid[];
         event record;
         usual_path text;
     begin
+        -- This can fail, and the handler below does not cover a declaration.
+        outbox := to_regclass($name${table}$name$);
         -- Any role can attach this function to a table of its own, so that is tested before anything reads the row.
         if outbox is null or outbox not in (root, tg_relid) then
             return null;
@@ -63,19 +70,17 @@ begin
         if tg_relid <> outbox then
             -- The other event may be in a partition of published events. A search of those would be slow, and would wait
             -- behind the drop of one. So all of the transaction's events with a key get new ids.
-            for event in
+            select array_agg(tableoid), array_agg(ctid) into late_tables, late_places
+            from (
                 select tableoid, ctid
                 from {table}
-                where id between first_id and last_id and status = 'WAITING' and concat(ordering_key) <> '' and case
-                    when age(xmin) > age(own_xid::xid) then false
-                    else pg_xact_status((own_xid::text::bigint + age(own_xid::xid) - age(xmin))::text::xid8) = 'in progress'
-                end
+                where id between first_id and last_id and status in ('WAITING', 'FAILED', 'DEAD') and concat(ordering_key) <> ''
+                    and case
+                        when age(xmin) > age(own_xid::xid) then false
+                        else pg_xact_status((own_xid::text::bigint + age(own_xid::xid) - age(xmin))::text::xid8) = 'in progress'
+                    end
                 order by id
-            loop
-                perform set_config('search_path', usual_path, true);
-                update {table} set id = default
-                where tableoid = event.tableoid and ctid = event.ctid and status operator(pg_catalog.<>) 'PUBLISHED';
-            end loop;
+            ) as own;
         elsif first_id = drawn then
             -- Most transactions have one event, and so need only this cheaper query. No index can serve a test of concat(),
             -- so the server takes the index on id, whatever its statistics say.
@@ -86,44 +91,64 @@ begin
             if not found then
                 return null;
             end if;
-            perform set_config('search_path', usual_path, true);
-            update only {table} set id = default where id operator(pg_catalog.=) first_id and pg_catalog.concat(status) = 'WAITING';
+            select array_agg(ctid) into late_places from only {table} where id = first_id and rtrim(concat(status)) = 'WAITING';
         else
-            for event in
-                select ctid
+            select array_agg(ctid order by id) into late_places
+            from (
+                select *, min(id) filter (where is_own) over same < max(id) filter (where not is_own) over same as is_late
                 from (
-                    select *, min(id) filter (where is_own) over same < max(id) filter (where not is_own) over same as is_late
-                    from (
-                        select ctid, id, concat(status) as status, concat(ordering_key) collate "C" as key, case
-                            when age(xmin) > age(own_xid::xid) then false
-                            else pg_xact_status((own_xid::text::bigint + age(own_xid::xid) - age(xmin))::text::xid8) = 'in progress'
-                        end as is_own
-                        from only {table}
-                        where id between first_id and last_id and concat(ordering_key) <> ''
-                        order by id
-                    ) as later
-                    window same as (partition by key)
-                ) as judged
-                where is_own and is_late and status = 'WAITING'
-                order by id
-            loop
-                perform set_config('search_path', usual_path, true);
-                update only {table} set id = default where ctid = event.ctid;
-            end loop;
+                    select ctid, id, rtrim(concat(status)) as status, concat(ordering_key) collate "C" as key, case
+                        when age(xmin) > age(own_xid::xid) then false
+                        else pg_xact_status((own_xid::text::bigint + age(own_xid::xid) - age(xmin))::text::xid8) = 'in progress'
+                    end as is_own
+                    from only {table}
+                    where id between first_id and last_id and concat(ordering_key) <> ''
+                    order by id
+                ) as later
+                window same as (partition by key)
+            ) as judged
+            where is_own and is_late and status = 'WAITING';
         end if;
 
-        -- Such a foreign key could fail the commit later, or lose its reference. The error undoes the updates.
-        set local search_path = pg_catalog, pg_temp;
-        if found then
-            if exists (
-                select
-                from pg_trigger
-                join pg_constraint on pg_constraint.oid = tgconstraint
-                join pg_attribute on attrelid = confrelid and attnum = any(confkey)
-                where tgrelid = outbox and confrelid = outbox and attname = 'id' and confupdtype <> 'c'
-            ) then
-                raise exception 'a foreign key refers to the column id without ON UPDATE CASCADE';
+        if late_places is not null then
+            -- A foreign key to the id is a trigger on updates too. Most tables have no such trigger.
+            perform from pg_trigger where tgrelid in (outbox, tg_relid) and tgtype & 16 <> 0;
+            if found then
+                -- Such a foreign key could fail the commit later, or lose its reference.
+                if exists (
+                    select
+                    from pg_trigger
+                    join pg_constraint on pg_constraint.oid = tgconstraint
+                    join pg_attribute on attrelid = confrelid and attnum = any(confkey)
+                    where tgrelid = outbox and confrelid = outbox and attname = 'id' and confupdtype <> 'c'
+                ) then
+                    raise exception 'a foreign key refers to the column id without ON UPDATE CASCADE';
+                end if;
+                if exists (
+                    select
+                    from pg_trigger, pg_roles
+                    where tgrelid in (outbox, tg_relid) and tgtype & 16 <> 0
+                        and (not tgisinternal or tgfoid = '"RI_FKey_cascade_upd"'::regproc)
+                        and not pg_has_role(pg_roles.oid, current_user, 'member')
+                        and (
+                            has_table_privilege(pg_roles.oid, tgrelid, 'trigger')
+                            or has_any_column_privilege(pg_roles.oid, tgrelid, 'references')
+                        )
+                ) then
+                    raise exception 'another role may have written a trigger that would run as the owner of the table';
+                end if;
             end if;
+
+            for event in select * from unnest(late_tables, late_places) as late (relation, place) loop
+                perform set_config('search_path', usual_path, true);
+                if event.relation is null then
+                    update only {table} set id = default where ctid = event.place;
+                else
+                    update {table} set id = default
+                    where tableoid = event.relation and ctid = event.place and status operator(pg_catalog.<>) 'PUBLISHED';
+                end if;
+            end loop;
+            set local search_path = pg_catalog, pg_temp;
         end if;
         drawn := currval(ids);
     exception

@@ -74,6 +74,7 @@ mod slow {
             let columns = TEXTS[..6].iter().chain(&["status"]).map(|it| format!("alter {it} type {kind}"));
             let sql = format!(
                 "create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+                 drop trigger outbox_order_at_commit on event_outbox;
                  alter table event_outbox {}",
                 columns.collect::<Vec<_>>().join(", ")
             );

@@ -87,7 +87,8 @@ fn the_events_of_a_key_follow_the_changes_whoever_writes_them() {
         append("b", "k"),
         append("c", "k")
     );
-    for table in ["", &own_table("serial primary key"), &unowned, layout(), &by_id] {
+    let padded = own_table("serial primary key").replace("varchar(20)", "char(10)");
+    for table in ["", &own_table("serial primary key"), &padded, &unowned, layout(), &by_id] {
         let mut world = shop(table);
         for (slow, fast, expected) in [
             (append("b", "k"), append("a", "k"), "a b"),
@@ -153,6 +154,19 @@ fn restored_rows_keep_their_ids_and_a_retried_event_keeps_its_place() {
             "update event_outbox set status = 'WAITING', published_at = null, last_error = 're-sent by hand'",
         );
         assert_eq!(listed(&mut world, "(event_id || id)", "true"), "a1 b2 c3", "{table}");
+    }
+}
+
+#[test]
+fn a_restore_of_the_data_in_one_transaction_keeps_the_order() {
+    for table in ["", layout()] {
+        let mut world = shop(table);
+        world.sql(
+            "insert into event_outbox (id, event_id, event_type, payload, ordering_key, status) overriding system value
+             values (1, 'a', 't', '{}', 'k', 'WAITING'), (3, 'c', 't', '{}', 'k', 'WAITING'), (2, 'b', 't', '{}', 'k', 'FAILED');
+             select setval('event_outbox_id_seq', 3)",
+        );
+        assert_eq!(listed(&mut world, "event_id", "true"), "a b c", "{table}");
     }
 }
 

@@ -10,6 +10,9 @@ use crate::world::World;
 
 const FOREIGN_KEY: &str = "create table invoices (event bigint references event_outbox on delete cascade)";
 
+const GIVE_AWAY: &str =
+    "alter table event_outbox owner to pg_monitor; alter function outbox_order_at_commit owner to pg_monitor";
+
 /// Returns the line of `check` about the order, or an empty text.
 fn about_order(world: &World) -> String {
     let said = complaints(world);
@@ -79,6 +82,32 @@ fn a_trigger_of_the_user_that_rejects_the_new_id_does_not_fail_the_commit() {
 }
 
 #[test]
+fn a_trigger_of_the_user_that_compares_the_ids_and_raises_fails_check() {
+    let mut world = shop("");
+    world.sql(&append("a", "k"));
+    world.sql(
+        "create function frozen() returns trigger language plpgsql as
+            'begin if new.id <> old.id or new.payload <> old.payload then raise ''no''; end if; return new; end';
+        create trigger frozen before update on event_outbox for each row execute function frozen()",
+    );
+    assert!(
+        about_order(&world).contains("trigger frozen seems to reject a new id") && is_alert_raised(&world)
+    );
+    world.sql(
+        "drop trigger frozen on event_outbox;
+        create trigger frozen before update on event_outbox for each row when (new.id = old.id) execute function frozen()",
+    );
+    assert_eq!(about_order(&world), "");
+}
+
+#[test]
+fn an_owner_that_may_not_use_the_schema_loses_no_transaction() {
+    let mut world = shop("");
+    world.sql(&format!("{GIVE_AWAY}; revoke all on schema public from public"));
+    assert_eq!(plain_race(&mut world), "b a");
+}
+
+#[test]
 fn the_lock_stays_beside_an_obstacle_only_while_events_have_keys() {
     for upgrade in [COMMAND, PRINTED] {
         let mut world = last_format();
@@ -126,9 +155,14 @@ mod slow {
             (&serial, "alter table event_outbox drop constraint event_outbox_pkey"),
             (&serial, "alter table event_outbox alter id set default nextval('event_outbox_id_seq'::text)"),
             (&unowned, "alter sequence ids rename to numbers"),
+            (&unowned, GIVE_AWAY),
+            ("", &format!("{GIVE_AWAY}; revoke update on event_outbox from pg_monitor")),
+            ("", &format!("{GIVE_AWAY}; revoke all on schema public from public")),
             (
-                &unowned,
-                "alter table event_outbox owner to pg_monitor; alter function outbox_order_at_commit owner to pg_monitor",
+                "",
+                "grant all on event_outbox to pg_monitor;
+                create trigger quiet before update on event_outbox for each row
+                    execute function suppress_redundant_updates_trigger()",
             ),
         ] {
             assert_reported_and_mended(shop(table), change);
