@@ -159,6 +159,11 @@ where (id between $first_id and $last_id and id not in (select unnest($skipped))
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
         and ($max_age is null or $max_age > $life_min)
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
+        and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
+from (
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+) as newest
+where ordering_key is not null and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -169,7 +174,7 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.036152121', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.002985511', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
@@ -209,6 +214,11 @@ select id, ordering_key collate "C" as key, case
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
         and ($max_age is null or $max_age > $life_min)
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
+        and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
+from (
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+) as newest
+where ordering_key is not null and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -260,6 +270,11 @@ select id, id = keys.first or (status <> 'DEAD' and (case
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
         and ($max_age is null or $max_age > $life_min)
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
+        and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
+from (
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+) as newest
+where ordering_key is not null and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -375,6 +390,11 @@ where id = any(array(select id from outboxd_wanted)) and status in ('WAITING', '
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
         and ($max_age is null or $max_age > $life_min)
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
+        and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
+from (
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+) as newest
+where ordering_key is not null and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -386,7 +406,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.055425356', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.00315593', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,
@@ -423,6 +443,6 @@ where outbox.id = any($ids) and (status in ('WAITING', 'FAILED')) is true
     )
 )
 returning coalesce(status = 'PUBLISHED', false);
--- For example: $ids = '{3,4,5}'
+-- For example: $ids = '{3,5,4}'
 
 commit;
