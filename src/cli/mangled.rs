@@ -1,8 +1,8 @@
 //! Finds an exchange or a routing key that a shell, an env file or a Compose file has mangled on its way into a flag or
 //! a variable. AMQP allows any text in both, so the events could reach only a catch-all queue, and count as published.
 //!
-//! A user who means such a value can write it in the configuration file. `route/mistakes.rs` refuses the values that are
-//! wrong there too.
+//! A user who means such a value can write it in the configuration file. `route/mistakes.rs` refuses the values that
+//! are wrong there too.
 
 use crate::config::read::Input;
 use crate::config::settings::given::effective;

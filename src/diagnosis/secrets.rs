@@ -12,8 +12,8 @@ use crate::text::{self, quote_identifier};
 
 pub(super) const ITEM: &str = "unerased";
 
-/// Returns an error finding if a secret event keeps its payload, or a warning if it would with this role as the relay's.
-/// See [`erase::unerased`] for the parameters.
+/// Returns an error finding if a secret event keeps its payload, or a warning if it would with this role as the
+/// relay's. See [`erase::unerased`] for the parameters.
 pub(super) fn unerased(
     outbox: &mut Outbox,
     late_after: Duration,

@@ -1,6 +1,6 @@
 //! Decides whether a relay may begin to work. All relays of a table must publish to one broker, so a newcomer claims
-//! nothing while a working relay has, or may have, another broker. Nor does a newcomer without routes beside a relay that
-//! has some. A working relay never yields.
+//! nothing while a working relay has, or may have, another broker. Nor does a newcomer without routes beside a relay
+//! that has some. A working relay never yields.
 //!
 //! A relay is visible only while it has a database session. After a restart of the database, a working relay opens its
 //! next session at its next poll. So a newcomer that has met an obstacle goes on waiting until that poll is overdue.

@@ -102,8 +102,8 @@ impl<T: Store, B: Connector> Engine<T, B> {
 
     /// Returns the time of the next tick: the next poll, or sooner if more events are due or a server has an outage.
     ///
-    /// A poll that became due during the tick is skipped, because the drain has found its events. But the drain does not
-    /// look at the sources, so a poll that became due after `moved_until` still runs.
+    /// A poll that became due during the tick is skipped, because the drain has found its events. But the drain does
+    /// not look at the sources, so a poll that became due after `moved_until` still runs.
     pub(super) fn next_tick(
         &self,
         walk: &Walk,

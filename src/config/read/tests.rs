@@ -416,7 +416,7 @@ fn a_key_that_is_left_empty_is_refused_with_the_choices_that_it_has() {
 fn routes_may_not_declare_one_exchange_with_two_types() {
     let build = |exchange: &str, kinds: [&str; 2]| {
         let route =
-            |kind| format!("[[route]]\nevent_type = 'x'\nexchange = '{exchange}'\ndeclare = '{kind}'\n");
+            |kind| format!("[[route]]\nevent_type = '{kind}'\nexchange = '{exchange}'\ndeclare = '{kind}'\n");
         read_file(&kinds.map(route).concat()).map(drop)
     };
     let problem = build("orders", ["topic", "fanout"]).unwrap_err();

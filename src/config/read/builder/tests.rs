@@ -128,9 +128,9 @@ fn each_key_of_a_source_has_a_setter_with_the_effect_of_its_line_in_the_file() {
 #[test]
 fn routes_count_in_the_order_of_the_calls_also_among_those_of_a_file() {
     let with_exchanges = |[first, second, third]: [&str; 3]| {
-        let text = format!("route = [{{ event_type = '*', exchange = '{second}' }}]");
+        let text = format!("route = [{{ event_type = 'b', exchange = '{second}' }}]");
         builder()
-            .route(NewRoute::new("*", first))
+            .route(NewRoute::new("a", first))
             .toml(&text)
             .unwrap()
             .route(NewRoute::new("*", third))
