@@ -71,7 +71,7 @@ end;
 -- `statement`. The statement is null if the catalog does not show what to run.
 select cause, remedy, statement
 from (
-    select oid, concat(relnamespace::regnamespace, '.', quote_ident(relname)) as name, relnamespace, relowner, relkind,
+    select oid, concat(relnamespace::regnamespace, '.', quote_ident(relname)) as name, relowner, relkind,
         relrowsecurity and relforcerowsecurity as forces_policies
     from pg_class
     where oid = outbox
@@ -80,7 +80,7 @@ left join lateral (select seqrelid, seqcache, seqincrement, drawn {id_sequence r
 cross join lateral (
     select
         concat('foreign key ', conname, ' of table ', conrelid::regclass, ' refers to the id, which the trigger may change'),
-        'let that key follow the id; this locks both tables while it checks their rows:',
+        'give the referring column an index, and let the key follow the id; this locks both tables while it checks their rows:',
         concat(
             'alter table ', conrelid::regclass, ' drop constraint ', quote_ident(conname),
             ', add constraint ', quote_ident(conname), ' ',
@@ -141,41 +141,11 @@ cross join lateral (
         'the table''s owner may not update it', 'run:', concat('grant select, update on ', name, ' to ', relowner::regrole)
     where not (has_table_privilege(relowner, relation.oid, 'select') and has_table_privilege(relowner, relation.oid, 'update'))
     union all
-    select
-        'the table''s owner may not use its schema', 'run:',
-        concat('grant usage on schema ', relnamespace::regnamespace, ' to ', relowner::regrole)
-    where not has_schema_privilege(relowner, relnamespace, 'usage')
-    union all
-    (
-        select
-            concat('trigger ', tgname, ' seems to reject a new id'),
-            'let it pass an update in which new.id differs from old.id', null
-        from pg_trigger
-        join pg_proc on pg_proc.oid = tgfoid
-        where tgrelid = relation.oid and tgtype & 16 <> 0 and tgenabled <> 'D' and tgqual is null
-            and (tgattr = '' or (select attnum from pg_attribute where attrelid = tgrelid and attname = 'id') = any(tgattr))
-            and prosrc ~* 'new[.]id[^a-z0-9_]' and prosrc ~* 'old[.]id[^a-z0-9_]' and prosrc ~* 'raise'
-        limit 1
-    )
-    union all
-    (
-        select
-            concat('an update runs triggers as the table''s owner, and ', grantee_name, ' may create triggers on ', tgrelid::regclass),
-            'run:', concat('revoke trigger, references on ', tgrelid::regclass, ' from ', grantee_name, ' cascade')
-        from pg_trigger
-        join pg_class on pg_class.oid = tgrelid
-        cross join lateral (
-            select grantee, privilege_type from aclexplode(relacl)
-            union all
-            select grantee, privilege_type from pg_attribute, aclexplode(attacl) where attrelid = tgrelid
-        ) as granted
-        cross join lateral (select case grantee when 0 then 'public' else grantee::regrole::text end as grantee_name) as named
-        where tgrelid = any({partition_tree relation.oid}) and tgtype & 16 <> 0
-            and (not tgisinternal or tgfoid = '"RI_FKey_cascade_upd"'::regproc)
-            and privilege_type in ('TRIGGER', 'REFERENCES')
-            and (grantee = 0 or not pg_has_role(grantee, relation.relowner, 'member'))
-        limit 1
-    )
+    select distinct
+        concat('the table''s owner may not use schema ', used.relnamespace::regnamespace), 'run:',
+        concat('grant usage on schema ', used.relnamespace::regnamespace, ' to ', relation.relowner::regrole)
+    from pg_class as used
+    where used.oid in (relation.oid, seqrelid) and not has_schema_privilege(relation.relowner, used.relnamespace, 'usage')
     union all
     select
         concat('function ', proname, ' does not run as the table''s owner'), 'as that function''s owner or a superuser, run:',

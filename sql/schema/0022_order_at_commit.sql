@@ -74,7 +74,7 @@ begin
             from (
                 select tableoid, ctid
                 from {table}
-                where id between first_id and last_id and status in ('WAITING', 'FAILED', 'DEAD') and concat(ordering_key) <> ''
+                where id between first_id and last_id and status in ('WAITING', 'FAILED') and concat(ordering_key) <> ''
                     and case
                         when age(xmin) > age(own_xid::xid) then false
                         else pg_xact_status((own_xid::text::bigint + age(own_xid::xid) - age(xmin))::text::xid8) = 'in progress'
@@ -111,34 +111,16 @@ begin
         end if;
 
         if late_places is not null then
-            -- A foreign key to the id is a trigger on updates too. Most tables have no such trigger.
-            perform from pg_trigger where tgrelid in (outbox, tg_relid) and tgtype & 16 <> 0;
-            if found then
-                -- Such a foreign key could fail the commit later, or lose its reference.
-                if exists (
-                    select
-                    from pg_trigger
-                    join pg_constraint on pg_constraint.oid = tgconstraint
-                    join pg_attribute on attrelid = confrelid and attnum = any(confkey)
-                    where tgrelid = outbox and confrelid = outbox and attname = 'id' and confupdtype <> 'c'
-                ) then
-                    raise exception 'a foreign key refers to the column id without ON UPDATE CASCADE';
-                end if;
-                if exists (
-                    select
-                    from pg_trigger, pg_roles
-                    where tgrelid in (outbox, tg_relid) and tgtype & 16 <> 0
-                        and (not tgisinternal or tgfoid = '"RI_FKey_cascade_upd"'::regproc)
-                        and not pg_has_role(pg_roles.oid, current_user, 'member')
-                        and (
-                            has_table_privilege(pg_roles.oid, tgrelid, 'trigger')
-                            or has_any_column_privilege(pg_roles.oid, tgrelid, 'references')
-                        )
-                ) then
-                    raise exception 'another role may have written a trigger that would run as the owner of the table';
-                end if;
+            -- Such a foreign key could fail the commit later, or lose its reference.
+            if exists (
+                select
+                from pg_trigger
+                join pg_constraint on pg_constraint.oid = tgconstraint
+                join pg_attribute on attrelid = confrelid and attnum = any(confkey)
+                where tgrelid = outbox and confrelid = outbox and attname = 'id' and confupdtype <> 'c'
+            ) then
+                raise exception 'a foreign key refers to the column id without ON UPDATE CASCADE';
             end if;
-
             for event in select * from unnest(late_tables, late_places) as late (relation, place) loop
                 perform set_config('search_path', usual_path, true);
                 if event.relation is null then

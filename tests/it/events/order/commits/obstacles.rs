@@ -78,26 +78,8 @@ fn a_trigger_of_the_user_that_rejects_the_new_id_does_not_fail_the_commit() {
         create trigger refuse before update on event_outbox for each row execute function refuse()",
     );
     assert_eq!(plain_race(&mut world), "b a");
-    assert!(complaints(&world).contains("trigger refuse runs at each status update"));
-}
-
-#[test]
-fn a_trigger_of_the_user_that_compares_the_ids_and_raises_fails_check() {
-    let mut world = shop("");
-    world.sql(&append("a", "k"));
-    world.sql(
-        "create function frozen() returns trigger language plpgsql as
-            'begin if new.id <> old.id or new.payload <> old.payload then raise ''no''; end if; return new; end';
-        create trigger frozen before update on event_outbox for each row execute function frozen()",
-    );
-    assert!(
-        about_order(&world).contains("trigger frozen seems to reject a new id") && is_alert_raised(&world)
-    );
-    world.sql(
-        "drop trigger frozen on event_outbox;
-        create trigger frozen before update on event_outbox for each row when (new.id = old.id) execute function frozen()",
-    );
-    assert_eq!(about_order(&world), "");
+    let said = complaints(&world);
+    assert!(said.contains("trigger refuse runs at each status update") && said.contains("new id"), "{said}");
 }
 
 #[test]
@@ -158,12 +140,6 @@ mod slow {
             (&unowned, GIVE_AWAY),
             ("", &format!("{GIVE_AWAY}; revoke update on event_outbox from pg_monitor")),
             ("", &format!("{GIVE_AWAY}; revoke all on schema public from public")),
-            (
-                "",
-                "grant all on event_outbox to pg_monitor;
-                create trigger quiet before update on event_outbox for each row
-                    execute function suppress_redundant_updates_trigger()",
-            ),
         ] {
             assert_reported_and_mended(shop(table), change);
         }

@@ -47,24 +47,6 @@ fn a_new_owner_of_the_table_runs_no_code_as_the_owner_of_the_function() {
 }
 
 #[test]
-fn a_role_that_may_create_triggers_runs_no_code_as_the_owner() {
-    let through_foreign_key = "create table notes (event bigint references event_outbox on update cascade);
-        drop trigger note_role on event_outbox;
-        create trigger note_role after update on notes for each row execute function note_role()";
-    for (privilege, more, also) in [
-        ("trigger", "", ""),
-        ("references (id)", through_foreign_key, "insert into notes select id from event_outbox"),
-    ] {
-        let mut world = shop("");
-        world.create_role(privilege);
-        assert_eq!(plain_race(&mut world), "a b", "the privilege alone is no obstacle");
-        world.sql(&format!("{NOTE_ROLE}; {more}"));
-        race(&mut world, &(append("b", "k") + also), &append("a", "k"));
-        assert_eq!(updating_roles(&mut world), [""; 0], "{privilege}");
-    }
-}
-
-#[test]
 fn init_names_the_grant_that_the_owner_needs_to_get_the_function() {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     world.sql(&own_table("serial primary key"));
