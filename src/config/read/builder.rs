@@ -164,8 +164,8 @@ impl Builder {
         Ok(self)
     }
 
-    /// Validates the values that were given to this builder, and returns the settings. This asks no server, and does
-    /// not notice a route that an earlier one hides. A missing exchange, queue or binding shows when an event is sent.
+    /// Validates the values that were given to this builder, and returns the settings. This asks no server, so a
+    /// missing exchange, queue or binding shows only when an event is sent.
     ///
     /// Where the database's URL is silent, this reads libpq's demands for TLS, such as `PGSSLMODE=verify-full` and
     /// `~/.postgresql/root.crt`. They can only make a session safer: `PGSSLMODE=disable` and `PGHOST` have no effect.

@@ -326,6 +326,7 @@ fn replay_and_an_audit_by_routing_key_warn_only_if_a_running_relay_has_other_rou
             output.stderr.contains("has different routes")
         })
     };
+    world.configure(&route_to("elsewhere"));
     assert_eq!(warn(), [true, true, false]);
     world.configure(&route_to(&mailer));
     assert_eq!(warn(), [false; 3]);

@@ -33,7 +33,7 @@ fn a_key_in_a_variable_that_takes_a_path_is_hidden() {
     let urls = [("DATABASE_URL", database.as_str()), ("AMQP_URL", &broker)];
     for key in &keys() {
         let cases: [&[(&str, &str)]; 6] = [
-            &[("PGSSLCERT", "/client.crt"), ("PGSSLKEY", key)],
+            &[("PGSSLCERT", "/dev/null"), ("PGSSLKEY", key)],
             &[("PGSSLCERT", key)],
             &[("PGSSLROOTCERT", key)],
             &[("OUTBOXD_CONFIG", key)],

@@ -161,8 +161,11 @@ fn the_manuals_commands_for_the_table_print_a_migration_and_log_in_as_the_owner(
         assert_eq!(output.code, Some(0), "{line}: {output:?}");
         output.stdout
     };
-    let commands = PAGE.lines().filter_map(|line| line.strip_prefix("docker compose run --rm -T "));
-    let [print, init] = Vec::from_iter(commands)[..] else { panic!("two commands") };
+    let prefix = "docker compose run --rm -T ";
+    let commands = PAGE.lines().filter(|line| line.trim_start_matches("sql=$(").starts_with(prefix));
+    let [print, init] = &Vec::from_iter(commands.map(|line| line.replacen(prefix, "", 1)))[..] else {
+        panic!("two commands")
+    };
     run(print);
     world.sql(&fs::read_to_string(folder.path().join("outbox.sql")).unwrap());
     let manifest = read("kubernetes.yaml");

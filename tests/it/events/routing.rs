@@ -60,11 +60,6 @@ fn the_first_route_that_matches_wins() {
         routing_key = "{wildcard}"
 
         [[route]]
-        event_type = "order.created"
-        exchange = ""
-        routing_key = "never"
-
-        [[route]]
         event_type = "*"
         exchange = ""
         routing_key = "{rest}"

@@ -391,9 +391,11 @@ fn a_skip_by_filter_exits_with_75_only_while_a_source_has_pending_rows_that_it_m
         let quiet = skip(&app, flags);
         assert_eq!((quiet.code, quiet.stderr.as_str()), (Some(0), ""), "{flags:?}");
     }
-    for (flags, rows) in
-        [(&["--all"][..], 2), (&["--type", &app.queue], 2), (&["--type", "*", "--key", "it's $1"], 1)]
-    {
+    for (flags, rows) in [
+        (&["--all"][..], 2),
+        (&["--type", &app.queue], 2),
+        (&["--type", &format!("{}*", &app.queue[..1]), "--key", "it's $1"], 1),
+    ] {
         let output = skip(&app, flags);
         assert_eq!(output.code, Some(75), "{output:?}");
         says(&output.stderr, &[&format!("pending rows of source app ({rows})")]);
