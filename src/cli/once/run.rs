@@ -15,6 +15,7 @@ use crate::error::{Error, Result, Server, item};
 use crate::event::Tally;
 use crate::monitoring::Figures;
 use crate::outbox::operate::backlog::{are_many_scheduled, sample_backlog};
+use crate::outbox::operate::may_hide_rows;
 use crate::outbox::{Backlog, Outbox};
 use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::source::{Mover, grouped};
@@ -202,10 +203,12 @@ fn inspect_table(
 ) {
     let findings = match relay.table_findings(trouble) {
         Ok(findings) => findings,
-        Err(error) if trouble.is_some() => return log::debug!("{error}"),
-        // Without this look, nothing shows that row security hides events.
         Err(error) => {
-            lock(run).unusable.get_or_insert(error);
+            log::debug!("{error}");
+            // Nothing else shows that row security hides events. A table without it needs no access to the policies.
+            if trouble.is_none() && may_hide_rows(relay.outbox(), &["select", "update"]) != Ok(false) {
+                lock(run).unusable.get_or_insert(error);
+            }
             return;
         }
     };
