@@ -67,6 +67,8 @@ pub(crate) mod subject;
 
 use std::time::{Duration, Instant};
 
+use log::Level;
+
 use crate::clock;
 use crate::config::Settings;
 use crate::error::{Error, Server};
@@ -76,6 +78,7 @@ use crate::outbox::inspect::stay_visible;
 use crate::outbox::operate::erase::Cue;
 use crate::outbox::operate::may_hide_rows;
 use crate::outbox::table::advice::quick_findings;
+use crate::shell;
 use crate::source::Mover;
 
 pub use crate::error::finding::{Finding, State};
@@ -100,6 +103,7 @@ use host::eraser::Eraser;
 use host::retention::Retention;
 use limits::RunLimits;
 use report::LogScope;
+use report::line::LogLine;
 use snapshot::SnapshotLog;
 use sources::Sources;
 use walk::Walk;
@@ -305,7 +309,7 @@ impl Relay {
         // Other relays may wait on the caller's signal, and each clone gets every nudge.
         let stop = &stop.clone();
         let _wake_up = self.wake_up(stop);
-        let _erasing = Eraser::start(&self.engine.config, &self.engine.table.outbox);
+        let _erasing = self.eraser.start(&self.engine.config, &self.engine.table.outbox);
         let mut total = Tally::default();
         let mut next_poll = Instant::now();
         let mut has_checked_setup = false;
@@ -324,6 +328,7 @@ impl Relay {
                 Err(error) => self.engine.tick_with(&mut self.walk, DrainMode::Poll, stop, |_, _| Err(error)),
             };
             tick.more |= self.first_confirm.after_tick(&mut self.engine, &tick.tally);
+            self.count_expired_secrets(&mut tick);
             total += tick.tally;
             on_tick(self, &tick);
 
@@ -460,9 +465,9 @@ impl Relay {
         self.engine.report.logs = LogScope::Events;
         let until = time.map(clock::after);
         self.engine.limits = RunLimits::new(until, events);
-        let tick =
+        let mut tick =
             self.tick_while(stop, &AWAITED_BY_TICK, |tick, engine| tick.more && !engine.limits.are_reached());
-        self.erase(&tick, stop, until);
+        self.erase(&mut tick, stop, until);
         tick
     }
 
@@ -472,12 +477,12 @@ impl Relay {
         let until = time.map(clock::after);
         self.engine.limits = RunLimits::new(until, events);
         self.engine.table.inspects_first = true;
-        let tick = self
+        let mut tick = self
             .tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| tick.more && !engine.limits.are_reached());
         if tick.has_trouble_at(Server::Broker) {
             self.outbox().pool.cues.give(Cue::NoSession);
         }
-        self.erase(&tick, stop, until);
+        self.erase(&mut tick, stop, until);
         tick
     }
 
@@ -492,7 +497,7 @@ impl Relay {
     }
 
     /// Erases secret events at the end of a tick. Like the events in flight, this gets half of `grace` after `until`.
-    fn erase(&mut self, tick: &Tick, stop: &Stop, until: Option<Instant>) {
+    fn erase(&mut self, tick: &mut Tick, stop: &Stop, until: Option<Instant>) {
         if stop.requested() || tick.has_trouble_at(Server::Database) {
             return;
         }
@@ -500,6 +505,17 @@ impl Relay {
         let overtime = self.engine.config.grace / 2;
         let is_cancelled = move || stop.requested() || until.is_some_and(|until| until.elapsed() > overtime);
         self.eraser.erase_now(&mut self.engine.table.outbox, is_cancelled);
+        self.count_expired_secrets(tick);
+    }
+
+    /// Adds the events that the eraser has marked as EXPIRED to the tick and to the metrics, as if a claim had done so.
+    fn count_expired_secrets(&mut self, tick: &mut Tick) {
+        let Some(tally) = self.eraser.take_expired() else { return };
+        let list = shell::outboxd("list --status expired --newest", &self.engine.config.database.table);
+        let line = LogLine::new(Level::Warn, "secret events have expired unsent");
+        line.with("events", tally.expired).with("see", list.to_string()).log();
+        self.engine.report.emit(Happening::Settled { tally: &tally, took: Duration::ZERO });
+        tick.tally += tally;
     }
 
     /// Publishes events until none is due, and retries after transient errors and after a rejected login at the
@@ -521,7 +537,7 @@ impl Relay {
             let pause = if tick.more { Some(Duration::ZERO) } else { engine.report.health.retry_after(left) };
             pause.is_some_and(|pause| pause < left && !stop.wait_until(clock::after(pause)))
         });
-        self.erase(&tick, stop, Some(until));
+        self.erase(&mut tick, stop, Some(until));
         if tick.trouble.is_none() {
             tick.trouble = self.sources.error().map(Trouble::new);
         }

@@ -3,6 +3,7 @@
 //!
 //! Each batch commits by itself. If the process dies, the other rows keep their mark, and the next pass finds them.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -75,12 +76,16 @@ pub(crate) fn secret_index(outbox: &mut Outbox) -> Result<SecretIndex> {
 }
 
 /// Erases all events that are ready for it, or stops between two batches if `is_cancelled` returns true. Returns
-/// how many it has erased.
+/// how many it has erased. The events that it has first marked as EXPIRED are added to `expired`.
 ///
 /// # Errors
 /// Fails if the table lacks the index, if the role lacks a privilege, or if commits hang. If the table rejects some
 /// rows, the others are erased first.
-pub(crate) fn erase(outbox: &mut Outbox, is_cancelled: impl Fn() -> bool) -> Result<u64> {
+pub(crate) fn erase(
+    outbox: &mut Outbox,
+    expired: &AtomicU64,
+    is_cancelled: impl Fn() -> bool,
+) -> Result<u64> {
     if secret_index(outbox)? == SecretIndex::Missing {
         let what = format!("table {} lacks the index of secret events", outbox.table());
         return Err(Error::new(Kind::Configuration, what).with_remedy(build_index(outbox.table())));
@@ -88,7 +93,7 @@ pub(crate) fn erase(outbox: &mut Outbox, is_cancelled: impl Fn() -> bool) -> Res
     outbox.with_session(|pooled| pooled.session.ensure_writable())?;
 
     // A table that rejects this update must not keep the finished events from being erased.
-    let expired = expire(outbox, &is_cancelled);
+    let expiring = expire(outbox, expired, &is_cancelled);
     let mut erased = 0;
     let mut rejected = Vec::new();
     let mut after = i64::MIN;
@@ -104,12 +109,12 @@ pub(crate) fn erase(outbox: &mut Outbox, is_cancelled: impl Fn() -> bool) -> Res
     }
     match rejected.first() {
         Some(&row) => Err(rejection(row)),
-        None => expired.and(Ok(erased)),
+        None => expiring.and(Ok(erased)),
     }
 }
 
 /// Marks the secret events as EXPIRED whose deadline has passed while they wait, so that they can be erased.
-fn expire(outbox: &mut Outbox, is_cancelled: impl Fn() -> bool) -> Result<()> {
+fn expire(outbox: &mut Outbox, expired: &AtomicU64, is_cancelled: impl Fn() -> bool) -> Result<()> {
     let reason = last_error::expired("expired_at");
     while !is_cancelled() {
         let parameters = values![
@@ -120,9 +125,7 @@ fn expire(outbox: &mut Outbox, is_cancelled: impl Fn() -> bool) -> Result<()> {
         ];
         let rows =
             Query::new("updating the table", sql::erase::EXPIRE, parameters).changing().rows(outbox)?;
-        if !rows.is_empty() {
-            log::warn!("secret events have expired before they could be sent: {}", rows.len());
-        }
+        expired.fetch_add(rows.len() as u64, Ordering::Relaxed);
         if sql::bigint(rows.len()) < BATCH_ROWS {
             break;
         }

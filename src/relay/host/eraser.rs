@@ -4,6 +4,8 @@
 //! A polling relay erases on a thread with a session of its own. So neither a long drain, nor a long `interval`, nor
 //! the broker's outage delays the erasing, and the erasing delays no event.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use log::Level;
 
 use crate::config::Settings;
 use crate::error::Result;
+use crate::event::Tally;
 use crate::outbox::Outbox;
 use crate::outbox::operate::erase::{Cue, Cues, erase, secret_index};
 use crate::outbox::sql::SecretIndex;
@@ -25,14 +28,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(crate) struct Eraser {
     has_failed: bool,
+    /// The number of events that the passes have marked as EXPIRED, and that the relay has not counted yet.
+    expired: Arc<AtomicU64>,
 }
 
 impl Eraser {
     /// Starts the thread of a polling relay. The thread ends after its current batch once the result is dropped.
-    pub(crate) fn start(settings: &Settings, outbox: &Outbox) -> Sender<()> {
+    pub(crate) fn start(&self, settings: &Settings, outbox: &Outbox) -> Sender<()> {
         let (running, ended) = bounded(0);
         let (settings, cues) = (settings.clone(), outbox.pool.cues.clone());
-        let work = move || Self::default().run(&settings, &cues, &ended);
+        let mut eraser = Self { has_failed: false, expired: Arc::clone(&self.expired) };
+        let work = move || eraser.run(&settings, &cues, &ended);
         if let Err(error) = thread::Builder::new().name("outboxd-erase".into()).spawn(work) {
             log::error!("cannot erase secret events: starting a thread failed: {error}");
         }
@@ -49,7 +55,7 @@ impl Eraser {
             };
             let Some(cue) = cue else { return };
 
-            let result = pass(&mut outbox, cue, has_ended);
+            let result = pass(&mut outbox, cue, &self.expired, has_ended);
             // The session ends with the pass, so that it takes no connection from the relay for long.
             outbox.close_sessions();
             // The next secret event may be finished by another process, while this relay sleeps.
@@ -73,11 +79,18 @@ impl Eraser {
     ) {
         let Ok(cue) = outbox.pool.cues.receiver.try_recv() else { return };
         let is_abandoned = is_cancelled.clone();
+        let expired = Arc::clone(&self.expired);
         if let Some(result) =
-            outbox.lend_pool_and_wait(move |outbox| pass(outbox, cue, is_abandoned), is_cancelled)
+            outbox.lend_pool_and_wait(move |outbox| pass(outbox, cue, &expired, is_abandoned), is_cancelled)
         {
             self.record(result);
         }
+    }
+
+    /// Returns the tally of the events that the passes have marked as EXPIRED since the last call, if there are any.
+    pub(crate) fn take_expired(&self) -> Option<Tally> {
+        let expired = self.expired.swap(0, Ordering::Relaxed);
+        (expired > 0).then(|| Tally { claimed: expired, expired, ..Tally::default() })
     }
 
     /// Logs the result of a pass. Of several failures in a row, only the first is logged.
@@ -99,9 +112,14 @@ impl Eraser {
 }
 
 /// Returns the number of erased events, or `None` if nothing shows that the table has secret events.
-fn pass(outbox: &mut Outbox, cue: Cue, is_cancelled: impl Fn() -> bool) -> Result<Option<u64>> {
+fn pass(
+    outbox: &mut Outbox,
+    cue: Cue,
+    expired: &AtomicU64,
+    is_cancelled: impl Fn() -> bool,
+) -> Result<Option<u64>> {
     if cue == Cue::NoSession && secret_index(outbox) != Ok(SecretIndex::Used) {
         return Ok(None);
     }
-    erase(outbox, is_cancelled).map(Some)
+    erase(outbox, expired, is_cancelled).map(Some)
 }

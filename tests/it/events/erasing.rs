@@ -97,7 +97,7 @@ fn a_secret_event_behind_a_blocked_key_expires_and_is_erased_at_its_deadline() {
         "update event_outbox set ordering_key = 'k';
          update event_outbox set last_error = 'nacked by the broker' where event_id = 'unconfirmed'",
     );
-    run_as(&world, &world.database.url, &["once"]);
+    assert_eq!(world.once(&[], 0).stdout.lines().next(), Some("claimed 2: expired 2"));
     assert_eq!(
         (kept(&mut world), world.count("EXPIRED")),
         (vec!["head".into(), "in time".into(), "plain".into()], 2)
@@ -394,6 +394,21 @@ fn a_source_row_that_is_pending_again_after_the_erasing_is_stuck_until_it_has_a_
 
 mod slow {
     use super::*;
+    use crate::monitoring::{address, get};
+
+    #[test]
+    fn a_secret_event_that_expires_while_the_broker_is_down_is_erased_and_counted() {
+        let mut world = routed(World::new());
+        let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        world.amqp_url = format!("amqp://guest:guest@{closed}");
+        write(&mut world, "overdue", "WAITING", MARK, PAST);
+        let mut relay = world.start(&["--metrics-addr", "127.0.0.1:0"]);
+        let page = address(&mut relay);
+        wait_until_erased(&mut world);
+        wait_until("the event is counted", DEADLINE, || {
+            get(page, "/metrics").body.contains("\noutboxd_events_expired_total 1\n").then_some(())
+        });
+    }
 
     #[test]
     fn run_erases_between_two_polls_of_a_long_interval() {
