@@ -136,6 +136,12 @@ fn a_route_that_would_keep_events_from_their_consumer_is_refused() {
         world.configure(&routes);
         Told::of(&world, &[]).ends(78).is("configuration", "error", &[cause]);
         assert!(world.once(&[], 78).stderr.contains(cause), "{routes}");
+        for (command, code) in
+            [("replay --to q", 78), ("status", 0), ("list", 0), ("skip --all --dry-run", 0)]
+        {
+            let line = [&Vec::from_iter(command.split(' '))[..], &["--config", world.config_path()]].concat();
+            assert_eq!(world.outboxd(&line).code, Some(code), "{command}: {routes}");
+        }
     }
 
     // The nearest healthy set-up has the wider route last, and a # within a word.
