@@ -15,9 +15,9 @@ use super::invocation::{self, Process};
 use super::logging;
 use super::mangled;
 use super::secrets::{self, why};
+use super::unit_variables::{self, OwnSettings};
 use crate::config::environment::{home_files, home_root_in_use};
 use crate::config::read::Input;
-use crate::config::settings::given::effective;
 use crate::config::{
     Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
     is_libpq_variable, read_text, suggests_own_database,
@@ -113,9 +113,9 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
     }
     gathered.add_urls_of_service(command);
 
+    let only_prints = command.get_name() == "init" && matches.get_flag("print");
     if uses_outbox(command, matches) {
         if file.is_none() {
-            let only_prints = command.get_name() == "init" && matches.get_flag("print");
             let matters = |file: &Path| {
                 if only_prints {
                     may_change_sql(file, &gathered.input.given)
@@ -138,8 +138,12 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
         let paths: Vec<_> = gathered.installed.iter().map(|path| path.to_string_lossy()).collect();
         log::info!("using the settings in {}", paths.join(", "));
     }
-    if uses_outbox(command, matches) {
-        gathered.compare_with_service(command, environment);
+    // A command that is given the service's file means the service's table, even with a URL of its own.
+    let service = gathered.service.clone().or_else(|| Service::of_file(etc, file?.1));
+    if let (Some(service), true) = (service, uses_outbox(command, matches)) {
+        let own = OwnSettings { command, only_prints, environment, given: &gathered.input.given };
+        let problem = unit_variables::compare(&service, etc, &own);
+        gathered.problems.extend(problem);
     }
     for name in names().filter(|name| is_ignored_variable(name)) {
         log::warn!(variable = name; "{name} is set, and outboxd ignores it");
@@ -154,22 +158,6 @@ fn uses_outbox(command: &Command, matches: &ArgMatches) -> bool {
         "adopt" => false,
         "init" => !matches.get_flag("inbox"),
         _ => true,
-    }
-}
-
-/// These commands change nothing, and are needed in an incident.
-const ONLY_READ: [&str; 6] = ["alerts", "audit", "config", "list", "show", "status"];
-
-/// Returns whether the command would have other settings than the `given` ones, if it got this variable too.
-fn would_change(command: &Command, given: &[Given], name: &str, value: &str) -> bool {
-    let is_for = |setting: &&Setting| setting.variable() == name.trim_end_matches("_FILE");
-    let Some(setting) = SETTINGS.iter().find(is_for) else { return is_libpq_variable(name) };
-    if !secrets::uses(command, setting) || setting.name == "log_format" {
-        return false;
-    }
-    match effective(given, setting.name) {
-        Some(own) => own.origin != Origin::Flag && own.value != value,
-        None => setting.default != Some(value),
     }
 }
 
@@ -246,34 +234,6 @@ impl Gathered {
                     Err(error) => self.problems.push(Problem::new(path.display(), why(&error))),
                 }
             }
-        }
-    }
-
-    /// Compares this command's settings with the variables that only the packaged service gets. A difference stops a
-    /// command that would change events by it, or would call the set-up sound.
-    fn compare_with_service(&mut self, command: &Command, environment: &Environment) {
-        let Some(service) = &self.service else { return };
-        let differs = |(name, value): &(String, String)| {
-            let is_set_here = variable(environment, name).is_some();
-            !value.is_empty() && !is_set_here && would_change(command, &self.input.given, name, value)
-        };
-        let names =
-            Vec::from_iter(service.variables(&self.etc).into_iter().filter(differs).map(|(name, _)| name));
-        if names.is_empty() {
-            return;
-        }
-
-        let why = format!(
-            "the service gets {} from this file, which this command does not read; move the settings to {}, or \
-             export the same variables here",
-            names.join(", "),
-            service.file(&self.etc).display()
-        );
-        let problem = Problem::new(service.variables_file(&self.etc).display(), why);
-        if ONLY_READ.contains(&command.get_name()) {
-            log::warn!("{problem}");
-        } else {
-            self.problems.push(problem);
         }
     }
 

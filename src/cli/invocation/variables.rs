@@ -5,13 +5,11 @@ use std::path::{Path, PathBuf};
 
 use super::Process;
 use crate::cli::installed::{STORE, Service, may_exist};
+use crate::cli::unit_variables::LIBPQ_VARIABLES;
 use crate::config::settings::given::effective;
 use crate::config::url::{is_file_content, may_be_secret};
 use crate::config::{DEMANDING_VARIABLES, Origin, Setting};
 use crate::error::remedy::Variable;
-
-/// These variables decide which server, database or schema a URL leads to, if the URL leaves that open.
-const LIBPQ_VARIABLES: [&str; 5] = ["PGHOST", "PGPORT", "PGDATABASE", "PGUSER", "PGOPTIONS"];
 
 /// A path such as `/dev/stdin` names another file in each process.
 const DEVICES: &str = "/dev";

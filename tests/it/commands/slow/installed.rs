@@ -187,12 +187,16 @@ fn a_variable_of_the_service_stops_only_the_commands_that_would_change_events_wi
         ("OUTBOXD_TABLE=mails", "list", 0),
         ("OUTBOXD_TABLE=mails", "purge --table event_outbox", 0),
         ("OUTBOXD_TABLE=event_outbox\nOUTBOXD_RETENTION=\"7d\"", "purge", 0),
-        ("OUTBOXD_WORKERS=4\nOUTBOXD_LOG_FORMAT=json\nMALLOC_ARENA_MAX=2", "purge", 0),
+        ("OUTBOXD_MIN_AGE=1h\nOUTBOXD_LOG_FORMAT=json\nPGAPPNAME=relay", "purge", 0),
+        ("OUTBOXD_BATCH_ROWS=200", "once --dry-run", 0),
+        ("DATABASE_URL_FILE=/etc/credstore/outboxd.database_url", "purge", 0),
     ] {
         etc.write("default/outboxd", variables);
         let output = ends(&etc, code, &Vec::from_iter(command.split(' ')), &[]);
         assert!(code == 0 || (output.stdout + &output.stderr).contains("/etc/default/outboxd"), "{command}");
     }
+    etc.write("default/outboxd", "OUTBOXD_TABLE=mails");
+    ends(&etc, 78, &["skip", "--all", "--config", "/etc/outboxd/outboxd.toml"], &world.env());
     assert_eq!(world.count("WAITING"), 1);
 }
 
