@@ -188,11 +188,16 @@ fn expired(facts: &AlertFacts, settings: &Settings) -> Option<Finding> {
     if facts.expired < EXPIRED_MIN {
         return None;
     }
-    let Settings { interval, max_age, .. } = *settings;
+    let Settings { interval, max_age, listen, .. } = *settings;
+    let is_short_lived =
+        facts.expired_within_interval > 0 || max_age.is_some_and(|max_age| max_age <= interval);
     let cause = if facts.expired_after_refusal > 0 {
         "the relay's log says why attempts to send them have failed".into()
-    } else if facts.expired_within_interval > 0 || max_age.is_some_and(|max_age| max_age <= interval) {
-        format!("some had to expire between two polls, so set interval to less than {}", text::age(interval))
+    } else if is_short_lived && !listen {
+        format!(
+            "some lived for less than the {} between two polls, so unless there was an outage, shorten interval",
+            text::age(interval)
+        )
     } else {
         "an outage has outlasted their deadline or max_age, or the application sets a wrong deadline".into()
     };

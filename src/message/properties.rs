@@ -10,6 +10,7 @@
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
+use super::secret::is_misspelt_secret;
 use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SECRET, SHORT_STRING_MAX};
 use crate::error::finding::Finding;
 use crate::route;
@@ -96,7 +97,7 @@ impl Message {
             let is_known =
                 RESERVED.iter().chain(&ORIGIN).chain(&[POSSIBLE_DUPLICATE]).any(|known| known == name);
             let has_prefix = |start: &str| start.replace('_', "-").eq_ignore_ascii_case(PREFIX);
-            name.get(..PREFIX.len()).is_some_and(has_prefix) && !is_known
+            name.get(..PREFIX.len()).is_some_and(has_prefix) && !is_known || is_misspelt_secret(name)
         };
 
         let name = self.headers.keys().find(is_misspelt)?;
@@ -125,13 +126,15 @@ pub(super) fn content_type_of(body: &[u8]) -> &'static str {
 }
 
 /// Rejects a payload such as `\x7b7d`, which is what PostgreSQL makes of bytes that are written into a text column. A
-/// content type other than JSON says that the text is meant. `sql/schema/0021_append.sql` has the same rule.
+/// content type of text says that the text is meant. `sql/schema/0021_append.sql` has the same rule.
 pub(crate) fn reject_cast_bytes(payload: &[u8], content_type: Option<&str>) -> Result<(), String> {
     let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_cast = payload.strip_prefix(br"\x").is_some_and(|digits| digits.iter().all(is_digit));
-    if is_cast && content_type.is_none_or(is_json) {
-        return Err("the payload is bytes that were cast to hexadecimal text; write a string, or set a content type if \
-            you mean this text"
+    let is_meant =
+        content_type.is_some_and(|name| name.split_once('/').is_some_and(|(kind, _)| kind == "text"));
+    if is_cast && !is_meant {
+        return Err("the payload is bytes that were cast to hexadecimal text; write a string, use a bytea column, or \
+            for such a text set the content type text/plain"
             .into());
     }
     Ok(())

@@ -299,7 +299,7 @@ fn the_mark_of_a_secret_event_is_not_sent_in_any_spelling_or_with_any_value() {
             assert_eq!(Vec::from_iter(message.headers.keys()), ["a"], "{name}");
         }
     }
-    let warning = encoded(&with_headers(r#"{"x-outboxd-secrets": 1}"#)).unwrap().misspelt_header().unwrap();
+    let warning = encoded(&with_headers(r#"{"x-outbox-secret": 1}"#)).unwrap().misspelt_header().unwrap();
     assert!(warning.to_string().ends_with(SECRET), "{warning}");
 }
 

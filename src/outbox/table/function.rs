@@ -21,7 +21,7 @@ pub(super) const FINGERPRINTS: [&str; 9] = [
     "3f46003ef94a3d5e", // 0013_append
     "2553d3fde05278ad", // 0015_append
     "bd94d45cbab9ed58", // 0018_append
-    "4666b3718dafd48f", // 0021_append
+    "88d69a8c716e9726", // 0021_append
     "a513a5a3a94af40a", // 0022_order_at_commit
 ];
 

@@ -264,7 +264,7 @@ fn the_alert_about_expired_events_names_their_cause() {
     // The broker returns an event for a missing queue, and nacks one for a full queue.
     for (life, attempt, cause) in [
         ("1 hour", "0, null, null", "an outage"),
-        ("15 seconds", "0, null, null", "set interval"),
+        ("15 seconds", "0, null, null", "shorten interval"),
         ("15 seconds", "1, now(), '312 NO_ROUTE'", "the relay's log"),
         ("1 hour", "0, now(), 'nacked by the broker'", "the relay's log"),
     ] {
