@@ -84,24 +84,30 @@ fn all_tenants_that_lacked_a_column_are_served_by_the_first_poll_after_their_mig
 
 /// These tests take several seconds each.
 mod slow {
+    use std::time::Duration;
+
     use super::*;
+    use crate::harness::{Direction, wait_until};
 
     #[test]
     fn a_poll_that_falls_due_after_the_move_and_during_the_drain_is_not_skipped() {
         let mut app = App::new(&[]);
-        app.sql(
-            "insert into app (body) values ('first');
-             create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(11); return new; end';
-             create trigger slow before update on event_outbox for each row when (new.payload = 'first') execute function slow()",
-        );
+        let proxy = app.proxy_broker();
+        app.sql("insert into app (body) values ('early')");
         let relay = app.start(&["--interval", "10s"]);
-        app.await_true("select count(*) = 1 from app where sent", &relay);
-        app.await_true("select count(*) = 1 from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'", &relay);
+        app.await_published(1, &relay);
+
+        // Each event of a key waits for the confirm of the one before, so the next drain takes 12 s.
+        proxy.delay(Direction::ToClient, Duration::from_secs(3));
+        app.sql("delete from event_outbox; insert into app (body, key) select 'first', 'k' from generate_series(1, 4)");
+        wait_until("the drain is under way", DEADLINE, || {
+            (app.broker.queue_len(&app.queue) >= 3).then_some(())
+        });
         app.sql("insert into app (body) values ('second')");
-        app.await_published(2, &relay);
-        // The second event is created at its move. That is after 11 s, and would be after 20 s if the poll were skipped.
+        app.await_published(5, &relay);
+        // The second event is created at its move. That is after 12 s, and would be after 20 s if the poll were skipped.
         let seconds = app
             .number("select extract(epoch from max(created_at) - min(created_at))::int8 from event_outbox");
-        assert!(seconds < 18, "{seconds} s");
+        assert!(seconds < 19, "{seconds} s");
     }
 }
