@@ -66,6 +66,17 @@ if not {has_order_trigger} then
 end if;
 end;
 
+-- part: freezes_id
+-- True if an update trigger puts the old id back, or raises an error and either compares the two ids or names the column
+-- id. `code` is the trigger's definition and its function's body, in lower case and without white space.
+code !~ 'when[(]+(new|old)[.]id=(new|old)[.]id|idthenreturnnew' and (
+    code ~ 'new[.]id[:]*=old[.]id;'
+    or code ~ 'raise(exception|using|sqlstate|'')' and (
+        attnum is not null
+        or code ~ '(new|old)[.]id([,)][a-z0-9_.,)]*)*(<>|!=|isdistinctfrom)[a-z0-9_.,(]*(new|old)[.]id'
+    )
+)
+
 -- part: order_obstacles
 -- Lists the set-ups that keep the trigger from working. Each has its `cause`, and a `remedy` that introduces the
 -- `statement`. The statement is null if the catalog does not show what to run.
@@ -146,6 +157,21 @@ cross join lateral (
         concat('grant usage on schema ', used.relnamespace::regnamespace, ' to ', relation.relowner::regrole)
     from pg_class as used
     where used.oid in (relation.oid, seqrelid) and not has_schema_privilege(relation.relowner, used.relnamespace, 'usage')
+    union all
+    (
+        select
+            concat('trigger ', tgname, ' keeps the id from changing'),
+            'let that trigger accept a new id, for example with the condition WHEN (new.id = old.id)', null
+        from pg_trigger
+        join pg_proc on pg_proc.oid = tgfoid
+        cross join translate(
+            lower(concat(pg_get_triggerdef(pg_trigger.oid), prosrc)), concat(' "', chr(9), chr(10), chr(13)), ''
+        ) as code
+        left join pg_attribute on attrelid = tgrelid and attname = 'id' and attnum = any(tgattr)
+        where tgrelid = relation.oid and tgtype & 16 <> 0 and tgenabled <> 'D' and not tgisinternal
+            and (tgattr = '' or attnum is not null) and {freezes_id}
+        limit 1
+    )
     union all
     select
         concat('function ', proname, ' does not run as the table''s owner'), 'as that function''s owner or a superuser, run:',

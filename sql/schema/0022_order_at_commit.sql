@@ -30,6 +30,7 @@ begin
         late_places tid[];
         event record;
         usual_path text;
+        new_id bigint;
     begin
         -- This can fail, and the handler below does not cover a declaration.
         outbox := to_regclass($name${table}$name$);
@@ -124,10 +125,14 @@ begin
             for event in select * from unnest(late_tables, late_places) as late (relation, place) loop
                 perform set_config('search_path', usual_path, true);
                 if event.relation is null then
-                    update only {table} set id = default where ctid = event.place;
+                    update only {table} set id = default where ctid = event.place returning pg_catalog.concat(id) into new_id;
                 else
                     update {table} set id = default
-                    where tableoid = event.relation and ctid = event.place and status operator(pg_catalog.<>) 'PUBLISHED';
+                    where tableoid = event.relation and ctid = event.place and status operator(pg_catalog.<>) 'PUBLISHED'
+                    returning pg_catalog.concat(id) into new_id;
+                end if;
+                if new_id is null or new_id <= last_id then
+                    raise exception 'a trigger has kept an event from getting a new id';
                 end if;
             end loop;
             set local search_path = pg_catalog, pg_temp;

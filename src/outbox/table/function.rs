@@ -22,7 +22,7 @@ pub(super) const FINGERPRINTS: [&str; 9] = [
     "2553d3fde05278ad", // 0015_append
     "bd94d45cbab9ed58", // 0018_append
     "88d69a8c716e9726", // 0021_append
-    "a513a5a3a94af40a", // 0022_order_at_commit
+    "09436e80d7dcb87d", // 0022_order_at_commit
 ];
 
 /// An SQL function that `init` creates in the table's schema.

@@ -83,6 +83,56 @@ fn a_trigger_of_the_user_that_rejects_the_new_id_does_not_fail_the_commit() {
 }
 
 #[test]
+fn only_a_trigger_of_the_user_that_freezes_the_id_is_an_obstacle() {
+    let mut world = shop("");
+    world.sql(&append("a", "k"));
+    let raise = "raise exception 'no'";
+    let if_changed =
+        format!("if (new.event_id, new.id) is distinct from (old.event_id, old.id) then {raise}; end if");
+    let audit = format!("if tg_op = 'TRUNCATE' then {raise}; end if; perform coalesce(new.id, old.id)");
+    for (columns, condition, body, is_obstacle) in [
+        ("", "", &*if_changed, true),
+        ("", "", "NEW.id := OLD.id", true),
+        ("of id, payload", "", raise, true),
+        ("", "when (old.id <> new.id)", raise, true),
+        ("", "when (new.id = old.id)", &if_changed, false),
+        ("of payload", "", &if_changed, false),
+        ("", "", &audit, false),
+        ("", "", "if new.id <> old.id then raise notice 'moved'; end if", false),
+        ("", "", &format!("if new.event_id <> old.event_id then {raise}; end if"), false),
+    ] {
+        world.sql(&format!(
+            "create or replace function own() returns trigger language plpgsql as $$ begin {body}; return new; end $$;
+            create or replace trigger own before update {columns} on event_outbox for each row {condition}
+                execute function own()"
+        ));
+        let said = about_order(&world);
+        assert_eq!(
+            said.contains("trigger own keeps the id"),
+            is_obstacle,
+            "{columns} {condition} {body}: {said}"
+        );
+    }
+}
+
+#[test]
+fn a_commit_warns_if_a_trigger_of_the_user_has_kept_the_old_id() {
+    let mut world = shop("");
+    world.sql(
+        "create function keep() returns trigger language plpgsql as 'begin return old; end';
+        create trigger keep before update on event_outbox for each row execute function keep()",
+    );
+    let (sender, warnings) = std::sync::mpsc::channel();
+    let mut config: outboxd::postgres::Config = world.database.url.parse().unwrap();
+    config.notice_callback(move |notice| sender.send(notice.message().to_owned()).unwrap());
+    let mut slow = config.connect(outboxd::postgres::NoTls).unwrap();
+    slow.batch_execute(&format!("begin; {}", append("b", "k"))).unwrap();
+    world.sql(&append("a", "k"));
+    slow.batch_execute("commit").unwrap();
+    assert!(warnings.try_recv().unwrap().ends_with("a trigger has kept an event from getting a new id"));
+}
+
+#[test]
 fn an_owner_that_may_not_use_the_schema_loses_no_transaction() {
     let mut world = shop("");
     world.sql(&format!("{GIVE_AWAY}; revoke all on schema public from public"));
