@@ -130,8 +130,9 @@ pub(super) fn content_type_of(body: &[u8]) -> &'static str {
 pub(crate) fn reject_cast_bytes(payload: &[u8], content_type: Option<&str>) -> Result<(), String> {
     let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_cast = payload.strip_prefix(br"\x").is_some_and(|digits| digits.iter().all(is_digit));
-    let is_meant =
-        content_type.is_some_and(|name| name.split_once('/').is_some_and(|(kind, _)| kind == "text"));
+    let is_text =
+        |name: &str| name.split_once('/').is_some_and(|(kind, _)| kind.eq_ignore_ascii_case("text"));
+    let is_meant = content_type.is_some_and(|name| is_text(name) && !is_json(name));
     if is_cast && !is_meant {
         return Err("the payload is bytes that were cast to hexadecimal text; write a string, use a bytea column, or \
             for such a text set the content type text/plain"
