@@ -172,6 +172,7 @@ fn only_modules_that_parse_external_text_search_strings_for_literal_words() {
         "config/url/mod.rs",
         "cli/installed.rs",
         "cli/settings.rs",
+        "cli/unit_variables.rs",
         "message/secret.rs",
         // These files parse errors that clients and servers report only as text.
         "outbox/connect/failure.rs",

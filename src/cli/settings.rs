@@ -141,7 +141,7 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
     // A command that is given the service's file means the service's table, even with a URL of its own.
     let service = gathered.service.clone().or_else(|| Service::of_file(etc, file?.1));
     if let (Some(service), true) = (service, uses_outbox(command, matches)) {
-        let own = OwnSettings { command, only_prints, environment, given: &gathered.input.given };
+        let own = OwnSettings { command, matches, only_prints, environment, given: &gathered.input.given };
         let problem = unit_variables::compare(&service, etc, &own);
         gathered.problems.extend(problem);
     }

@@ -184,6 +184,8 @@ fn a_variable_of_the_service_stops_only_the_commands_that_would_change_events_wi
         ("OUTBOXD_TABLE=mails", "check", 78),
         ("PGOPTIONS=-csearch_path=mails", "skip --all", 78),
         ("OUTBOXD_RETENTION=365d", "purge", 78),
+        ("PGSSLMODE=require", "skip --all", 78),
+        ("OUTBOXD_RETENTION=365d", "purge --older-than 90d", 0),
         ("OUTBOXD_TABLE=mails", "list", 0),
         ("OUTBOXD_TABLE=mails", "purge --table event_outbox", 0),
         ("OUTBOXD_TABLE=event_outbox\nOUTBOXD_RETENTION=\"7d\"", "purge", 0),
@@ -197,6 +199,9 @@ fn a_variable_of_the_service_stops_only_the_commands_that_would_change_events_wi
     }
     etc.write("default/outboxd", "OUTBOXD_TABLE=mails");
     ends(&etc, 78, &["skip", "--all", "--config", "/etc/outboxd/outboxd.toml"], &world.env());
+    etc.write("default/outboxd", "OUTBOXD_TABEL=mails\nPGUSER=relay\nPGOPTIONS=-cstatement_timeout=5s");
+    let told = ends(&etc, 0, &["init", "--config", "/etc/outboxd/outboxd.toml"], &world.env()).stderr;
+    assert!(told.contains("the service gets OUTBOXD_TABEL, PGOPTIONS, PGUSER from"), "{told}");
     assert_eq!(world.count("WAITING"), 1);
 }
 
