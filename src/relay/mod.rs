@@ -67,8 +67,6 @@ pub(crate) mod subject;
 
 use std::time::{Duration, Instant};
 
-use log::Level;
-
 use crate::clock;
 use crate::config::Settings;
 use crate::error::{Error, Server};
@@ -78,7 +76,6 @@ use crate::outbox::inspect::stay_visible;
 use crate::outbox::operate::erase::Cue;
 use crate::outbox::operate::may_hide_rows;
 use crate::outbox::table::advice::quick_findings;
-use crate::shell;
 use crate::source::Mover;
 
 pub use crate::error::finding::{Finding, State};
@@ -103,7 +100,6 @@ use host::eraser::Eraser;
 use host::retention::Retention;
 use limits::RunLimits;
 use report::LogScope;
-use report::line::LogLine;
 use snapshot::SnapshotLog;
 use sources::Sources;
 use walk::Walk;
@@ -511,9 +507,6 @@ impl Relay {
     /// Adds the events that the eraser has marked as EXPIRED to the tick and to the metrics, as if a claim had done so.
     fn count_expired_secrets(&mut self, tick: &mut Tick) {
         let Some(tally) = self.eraser.take_expired() else { return };
-        let list = shell::outboxd("list --status expired --newest", &self.engine.config.database.table);
-        let line = LogLine::new(Level::Warn, "secret events have expired unsent");
-        line.with("events", tally.expired).with("see", list.to_string()).log();
         self.engine.report.emit(Happening::Settled { tally: &tally, took: Duration::ZERO });
         tick.tally += tally;
     }

@@ -3,7 +3,6 @@
 //!
 //! Each batch commits by itself. If the process dies, the other rows keep their mark, and the next pass finds them.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -76,14 +75,14 @@ pub(crate) fn secret_index(outbox: &mut Outbox) -> Result<SecretIndex> {
 }
 
 /// Erases all events that are ready for it, or stops between two batches if `is_cancelled` returns true. Returns
-/// how many it has erased. The events that it has first marked as EXPIRED are added to `expired`.
+/// how many it has erased. `on_expired` gets the size of each batch that it has first marked as EXPIRED.
 ///
 /// # Errors
 /// Fails if the table lacks the index, if the role lacks a privilege, or if commits hang. If the table rejects some
 /// rows, the others are erased first.
 pub(crate) fn erase(
     outbox: &mut Outbox,
-    expired: &AtomicU64,
+    on_expired: impl Fn(u64),
     is_cancelled: impl Fn() -> bool,
 ) -> Result<u64> {
     if secret_index(outbox)? == SecretIndex::Missing {
@@ -93,7 +92,7 @@ pub(crate) fn erase(
     outbox.with_session(|pooled| pooled.session.ensure_writable())?;
 
     // A table that rejects this update must not keep the finished events from being erased.
-    let expiring = expire(outbox, expired, &is_cancelled);
+    let expiring = expire(outbox, on_expired, &is_cancelled);
     let mut erased = 0;
     let mut rejected = Vec::new();
     let mut after = i64::MIN;
@@ -114,7 +113,7 @@ pub(crate) fn erase(
 }
 
 /// Marks the secret events as EXPIRED whose deadline has passed while they wait, so that they can be erased.
-fn expire(outbox: &mut Outbox, expired: &AtomicU64, is_cancelled: impl Fn() -> bool) -> Result<()> {
+fn expire(outbox: &mut Outbox, on_expired: impl Fn(u64), is_cancelled: impl Fn() -> bool) -> Result<()> {
     let reason = last_error::expired("expired_at");
     while !is_cancelled() {
         let parameters = values![
@@ -125,7 +124,9 @@ fn expire(outbox: &mut Outbox, expired: &AtomicU64, is_cancelled: impl Fn() -> b
         ];
         let rows =
             Query::new("updating the table", sql::erase::EXPIRE, parameters).changing().rows(outbox)?;
-        expired.fetch_add(rows.len() as u64, Ordering::Relaxed);
+        if !rows.is_empty() {
+            on_expired(rows.len() as u64);
+        }
         if sql::bigint(rows.len()) < BATCH_ROWS {
             break;
         }

@@ -19,6 +19,7 @@ use crate::outbox::Outbox;
 use crate::outbox::operate::erase::{Cue, Cues, erase, secret_index};
 use crate::outbox::sql::SecretIndex;
 use crate::relay::report::line::LogLine;
+use crate::shell;
 
 /// The pause between two passes of the thread is the poll interval, within these limits. Each pass logs in.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
@@ -121,5 +122,11 @@ fn pass(
     if cue == Cue::NoSession && secret_index(outbox) != Ok(SecretIndex::Used) {
         return Ok(None);
     }
-    erase(outbox, expired, is_cancelled).map(Some)
+    let list = shell::outboxd("list --status expired --newest", outbox.table()).to_string();
+    let on_expired = |events| {
+        let line = LogLine::new(Level::Warn, "secret events have expired unsent");
+        line.with("events", events).with("see", list.as_str()).log();
+        expired.fetch_add(events, Ordering::Relaxed);
+    };
+    erase(outbox, on_expired, is_cancelled).map(Some)
 }

@@ -414,10 +414,12 @@ mod slow {
     fn run_erases_between_two_polls_of_a_long_interval() {
         let mut world = routed(World::new());
         write(&mut world, "first", "SKIPPED", MARK, "null");
-        let _relay = world.start(&["--interval", "1h"]);
+        let mut relay = world.start(&["--interval", "1h"]);
         wait_until_erased(&mut world);
         write(&mut world, "second", "SKIPPED", MARK, "null");
+        write(&mut world, "overdue", "WAITING", MARK, PAST);
         wait_until_erased(&mut world);
+        relay.wait_for_line("secret events have expired unsent", DEADLINE);
     }
 
     #[test]
