@@ -4,43 +4,59 @@
 //! The bytes are UTF-8, unless a byte order mark says that they are UTF-16, as Windows PowerShell writes it. The mark
 //! is not part of the text, and line ends stay as they are.
 
-use std::io::{self, BufReader, Chain, Empty, ErrorKind, Read};
+use std::collections::VecDeque;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 
-use encoding_rs::UTF_8;
-use encoding_rs_rw::{DecodingReader, MalformedError};
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
+
+/// A [`TextReader`] decodes at most this many bytes of text at a time.
+const PIECE_MAX: usize = 16 << 10;
 
 /// The cause and the remedy for bytes that are no text.
 pub(crate) const NOT_TEXT: &str =
     "the text is neither UTF-8 nor UTF-16 with a byte order mark; save it as UTF-8";
 
 /// Reads bytes, and yields their text as UTF-8. It yields the text before an invalid byte, and then fails.
-pub(crate) struct TextReader<R>(DecodingReader<BufReader<Chain<R, Empty>>>);
+pub(crate) struct TextReader<R> {
+    bytes: BufReader<R>,
+    decoder: Decoder,
+    text: VecDeque<u8>,
+    /// This is set once the bytes have ended or were invalid. A terminal reports its end only once.
+    end: Option<DecoderResult>,
+}
 
 impl<R: Read> TextReader<R> {
     pub(crate) fn new(bytes: R) -> Self {
-        // The decoder may read again after the end, for which a terminal would need a second Ctrl-D. The chain stays at
-        // its end.
-        let bytes = BufReader::new(bytes.chain(io::empty()));
-        Self(DecodingReader::new(bytes, UTF_8.new_decoder()))
+        Self { bytes: BufReader::new(bytes), decoder: UTF_8.new_decoder(), text: VecDeque::new(), end: None }
     }
 }
 
 impl<R: Read> Read for TextReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer).map_err(|error| match MalformedError::wrapped_in(&error) {
-            Some(_) => io::Error::new(ErrorKind::InvalidData, NOT_TEXT),
-            None => error,
-        })
+        while self.text.is_empty() && self.end.is_none() {
+            let bytes = self.bytes.fill_buf()?;
+            let is_last = bytes.is_empty();
+            let mut text = String::with_capacity(PIECE_MAX);
+            let (result, count) =
+                self.decoder.decode_to_string_without_replacement(bytes, &mut text, is_last);
+            self.bytes.consume(count);
+            self.text = text.into_bytes().into();
+            if is_last || matches!(result, DecoderResult::Malformed(..)) {
+                self.end = Some(result);
+            }
+        }
+        if self.text.is_empty() && self.end != Some(DecoderResult::InputEmpty) {
+            return Err(io::Error::new(ErrorKind::InvalidData, NOT_TEXT));
+        }
+        self.text.read(buffer)
     }
 }
 
 /// Returns the text with [`char::REPLACEMENT_CHARACTER`] for each invalid sequence. This suits input of which only a
 /// part is used, such as one line of a password file. The caller must reject that part if it has this character.
 pub(crate) fn lossy(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    // A slice can always be read, and a lossy reader accepts every byte.
-    let _ = TextReader::new(bytes).0.lossy().read_to_string(&mut text);
-    text
+    let (text, ..) = UTF_8.decode(bytes);
+    text.into_owned()
 }
 
 /// Returns `text` in each form in which a Windows program may save it.
@@ -71,7 +87,8 @@ mod tests {
 
     #[test]
     fn every_encoding_gives_the_same_text_however_the_bytes_arrive() {
-        for text in ["", "7", "🙂", "größe 日本 🙂 \u{fffd} \u{feff}"] {
+        for text in ["", "7", "🙂", "größe 日本 🙂 \u{fffd} \u{feff}", &"日本🙂".repeat(PIECE_MAX / 4)]
+        {
             for bytes in from_windows(text) {
                 assert_eq!(io::read_to_string(TextReader::new(&bytes[..])).unwrap(), text);
                 assert_eq!(io::read_to_string(TextReader::new(Trickle(Some(&bytes)))).unwrap(), text);
