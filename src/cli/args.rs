@@ -7,7 +7,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use super::flags::{all, examples, flag, settings, switch};
-use super::settings::CONFIG;
+use super::config_file;
 use super::{alerts, check, config, enqueue, once, operate, tips};
 use crate::config::TableName;
 use crate::config::url::{is_file_content, may_be_secret};
@@ -103,7 +103,7 @@ pub(crate) fn command() -> Command {
         .arg_required_else_help(true)
         .next_display_order(GLOBAL_FLAGS_ORDER)
         .arg(
-            Arg::new(CONFIG)
+            Arg::new(config_file::FLAG)
                 .long("config")
                 .value_name("FILE")
                 .value_parser(value_parser!(PathBuf))

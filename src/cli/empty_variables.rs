@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{ArgMatches, Command};
 
 use super::environment::{Environment, variable};
-use super::settings::{CONFIG, FILE_VARIABLE};
+use super::config_file;
 use crate::config::settings::given::effective;
 use crate::config::{Given, Origin, Problem, SETTINGS, Setting};
 
@@ -26,15 +26,15 @@ pub(super) fn find(
     let package = installed.first().map(|path| format!("the packaged service's {}", path.display()));
     let mut problems = Vec::new();
 
-    if is_empty(FILE_VARIABLE) && !matches.contains_id(CONFIG) {
+    if is_empty(config_file::VARIABLE) && !matches.contains_id(config_file::FLAG) {
         if let Some(package) = &package {
-            problems.push(problem(FILE_VARIABLE, package));
+            problems.push(problem(config_file::VARIABLE, package));
         } else if ["retry", "skip", "purge"].contains(&command.get_name()) {
             // The file that was meant may name another table than the default one. The remedy is a value, because a
             // container's variable cannot be unset for one command.
             let why = "is empty, which can mean that its value is missing, or that the command is to use no \
                 configuration file; give it the file's path, or /dev/null for no file";
-            problems.push(Problem::new(FILE_VARIABLE, why));
+            problems.push(Problem::new(config_file::VARIABLE, why));
         }
     }
     for url in SETTINGS.iter().filter(|setting| setting.is_url() && setting.default.is_none()) {

@@ -10,10 +10,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use super::installed::Service;
-use super::settings::FILE_MAX;
+use super::config_file;
 use crate::config::read::Input;
 use crate::config::settings::part;
-use crate::config::{Given, Problem, read_text};
+use crate::config::{Given, Problem};
 
 const NAME: &str = "outboxd.toml";
 
@@ -44,7 +44,7 @@ fn is_file_or_hidden(file: &Path) -> bool {
 /// read may hold anything.
 pub(super) fn may_hold_settings(file: &Path) -> bool {
     let is_comment = |line: &str| line.trim().is_empty() || line.trim_start().starts_with('#');
-    !read_text(file, FILE_MAX).is_ok_and(|text| text.lines().all(is_comment))
+    !config_file::read(file).is_ok_and(|text| text.lines().all(is_comment))
 }
 
 /// Returns whether `init --print` may write other SQL with this file than with the `given` settings alone.
@@ -55,7 +55,7 @@ pub(super) fn may_change_sql(file: &Path, given: &[Given]) -> bool {
     };
     let mut input = Input::new(given, &[]);
     let without_file = printed(&input);
-    let is_read = read_text(file, FILE_MAX).is_ok_and(|text| input.add_toml(&text, NAME).is_ok());
+    let is_read = config_file::read(file).is_ok_and(|text| input.add_toml(&text, NAME).is_ok());
     !is_read || printed(&input) != without_file
 }
 

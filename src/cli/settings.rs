@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Command};
 
+use super::config_file;
 use super::empty_variables;
 use super::environment::{Environment, variable};
 use super::ignored_file::{self, may_change_sql, may_hold_settings};
@@ -20,7 +21,7 @@ use crate::config::environment::{home_files, home_root_in_use};
 use crate::config::read::Input;
 use crate::config::{
     Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
-    is_libpq_variable, read_text, suggests_own_database,
+    is_libpq_variable, suggests_own_database,
 };
 use crate::error::finding::Finding;
 use crate::shell::{INVOCATION, Invocation};
@@ -93,11 +94,11 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
 
     let names =
         || environment.iter().filter(|(_, value)| !value.is_empty()).filter_map(|(name, _)| name.to_str());
-    let variable = variable(environment, FILE_VARIABLE).map(PathBuf::from);
-    let flag = matches.get_one::<PathBuf>(CONFIG);
+    let variable = variable(environment, config_file::VARIABLE).map(PathBuf::from);
+    let flag = matches.get_one::<PathBuf>(config_file::FLAG);
     let file = match flag {
         Some(path) => Some(("--config", path)),
-        None => variable.as_ref().map(|path| (FILE_VARIABLE, path)),
+        None => variable.as_ref().map(|path| (config_file::VARIABLE, path)),
     };
     let names_no_server = gathered.problems.is_empty()
         && !names().any(suggests_own_database)
@@ -260,7 +261,7 @@ impl Gathered {
         for (name, value) in environment {
             let name = name.to_string_lossy().into_owned();
             let is_path = SETTINGS.iter().any(|setting| setting.is_url() && setting.file_variable() == name);
-            if is_path || name == FILE_VARIABLE || !is_ours(&name) {
+            if is_path || name == config_file::VARIABLE || !is_ours(&name) {
                 continue;
             }
             match value.to_str() {
@@ -298,7 +299,7 @@ impl Gathered {
 
     /// Reads the configuration file at `path`. Messages call it `shown`.
     fn add_file(&mut self, given_as: &str, path: &Path, shown: &Path) {
-        let parsed = read_text(path, FILE_MAX)
+        let parsed = config_file::read(path)
             .map_err(|error| Problems(vec![secrets::unreadable(given_as, shown, &error)]))
             .and_then(|text| self.input.add_toml(&text, &shown.to_string_lossy()));
         if let Err(Problems(problems)) = parsed {
@@ -307,12 +308,6 @@ impl Gathered {
         }
     }
 }
-
-/// The id under which clap stores the `--config` flag.
-pub(super) const CONFIG: &str = "config";
-
-/// The variable that names the configuration file.
-pub(super) const FILE_VARIABLE: &str = "OUTBOXD_CONFIG";
 
 /// The variable that names the password file.
 const PASSWORD_FILE_VARIABLE: &str = "PGPASSFILE";
@@ -324,9 +319,6 @@ fn is_ours(name: &str) -> bool {
         || is_libpq_variable(name)
         || SETTINGS.iter().any(|setting| setting.variable() == name)
 }
-
-/// The maximum size of a configuration file, in bytes. The limit also stops `--config /dev/zero` from reading for ever.
-pub(super) const FILE_MAX: u64 = 1024 * 1024;
 
 #[cfg(test)]
 mod tests {
@@ -460,7 +452,7 @@ mod tests {
 
     #[test]
     fn settings_are_not_reported_as_missing_if_the_config_file_is_unreadable() {
-        let none = || [(FILE_VARIABLE.into(), "/dev/null".into())];
+        let none = || [(config_file::VARIABLE.into(), "/dev/null".into())];
         let unread = database(&matches(&["init", "--config", "/nowhere"]), none()).unwrap_err();
         assert_eq!(unread.0.len(), 1, "{unread}");
         let missing = database(&matches(&["init"]), none()).unwrap_err();

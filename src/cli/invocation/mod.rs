@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Command};
 
+use super::config_file;
 use super::environment::{Environment, variable};
 use super::ignored_file;
 use super::installed::{Service, may_exist};
@@ -45,8 +46,8 @@ impl Process<'_> {
 
     /// Returns the configuration file that a flag or a variable names.
     fn named_file(&self) -> Option<PathBuf> {
-        let flag = self.matches.get_one::<PathBuf>("config").cloned();
-        flag.or_else(|| self.variable("OUTBOXD_CONFIG").map(Into::into))
+        let flag = self.matches.get_one::<PathBuf>(config_file::FLAG).cloned();
+        flag.or_else(|| self.variable(config_file::VARIABLE).map(Into::into))
     }
 
     /// Returns the packaged service that this process is. Such a unit reads a private copy of its file.
@@ -85,7 +86,7 @@ impl Process<'_> {
     /// an unrelated `outboxd.toml` stop it. The flag is always repeated, and the variable only beside such a file.
     fn repeats_no_file(&self, names_server: bool) -> bool {
         self.named_file().is_some_and(|file| file == Path::new(NO_FILE))
-            && (self.matches.contains_id("config")
+            && (self.matches.contains_id(config_file::FLAG)
                 || ignored_file::find(self.etc, !names_server, ignored_file::may_hold_settings).is_some())
     }
 
