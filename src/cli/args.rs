@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
-use super::flags::{all, examples, flag, settings, switch};
 use super::config_file;
+use super::flags::{all, examples, flag, settings, switch};
 use super::{alerts, check, config, enqueue, once, operate, tips};
 use crate::config::TableName;
 use crate::config::url::{is_file_content, may_be_secret};

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use clap::{ArgMatches, Command};
 
-use super::environment::{Environment, variable};
 use super::config_file;
+use super::environment::{Environment, variable};
 use crate::config::settings::given::effective;
 use crate::config::{Given, Origin, Problem, SETTINGS, Setting};
 

@@ -9,8 +9,8 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use super::installed::Service;
 use super::config_file;
+use super::installed::Service;
 use crate::config::read::Input;
 use crate::config::settings::part;
 use crate::config::{Given, Problem};

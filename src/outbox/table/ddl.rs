@@ -2,7 +2,6 @@
 
 use crate::config::TableName;
 
-use super::protect;
 use crate::outbox::sql::{self, quote_identifier, quoted_table, render, schema, suffixed, without_comments};
 use crate::text::quote_literal;
 
@@ -80,17 +79,9 @@ impl Index {
     }
 }
 
-/// Returns the SQL that creates the table with its indexes, and protects it.
-pub(super) fn create(table: &TableName) -> String {
-    let indexes = INDEXES.replace(" {concurrently}", "");
-    // The table is closed before it gets its indexes, which show later runs of this SQL that it is no longer new.
-    let parts = [
-        named(COLUMNS, table),
-        protect::close_new_outbox(table),
-        protect::guard(table),
-        named(&[VALIDATION, &indexes].join("\n"), table),
-    ];
-    parts.join("\n") + &autovacuum(table)
+/// Returns the SQL that creates the indexes of a new table, within its transaction.
+pub(super) fn indexes_create(table: &TableName) -> String {
+    named(&INDEXES.replace(" {concurrently}", ""), table)
 }
 
 /// Returns the SQL that sets the autovacuum parameters of the table, or of each of its partitions.

@@ -89,9 +89,22 @@ pub fn schema_sql(table: &TableName) -> String {
 /// Works like [`schema_sql`], for a table whose timestamps without a zone are in `time_zone`.
 pub(crate) fn schema_sql_in_zone(table: &TableName, time_zone: Option<&str>) -> String {
     let schema = ddl::schema_create(table);
-    let table_and_indexes = ddl::create(table);
+    let table_and_indexes = create_table(table);
     let functions = function::printed(table, time_zone);
     format!("{ABOUT_FILE}\n{schema}{table_and_indexes}\n{ABOUT_FUNCTIONS}{functions}")
+}
+
+/// Returns the SQL that creates the table with its indexes, and protects it.
+fn create_table(table: &TableName) -> String {
+    // The table is closed before it gets its indexes, which show later runs of this SQL that it is no longer new.
+    let parts = [
+        ddl::named(ddl::COLUMNS, table),
+        protect::close_new_outbox(table),
+        protect::guard(table),
+        ddl::named(ddl::VALIDATION, table),
+        ddl::indexes_create(table),
+    ];
+    parts.join("\n") + &ddl::autovacuum(table)
 }
 
 /// Returns the SQL that creates the trigger of `init --notify`, and the trigger's function.
@@ -382,7 +395,7 @@ impl Init<'_, '_> {
     fn table_changes(&mut self, definition: &TableDefinition, relation: &Relation) -> Result<Vec<String>> {
         let table = &relation.table;
         if !definition.exists() {
-            return Ok(vec![ddl::schema_create(table), ddl::create(table)]);
+            return Ok(vec![ddl::schema_create(table), create_table(table)]);
         }
 
         let mut changes = Vec::new();
