@@ -5,17 +5,17 @@
 //! If the relay dies, the server releases the locks at once. If the relay freezes or its host vanishes, the server's
 //! timeouts release them. A *settle* writes the outcome of each event and commits the claim.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use super::Outbox;
 use super::claim::{Claim, ClaimRequest, Estimates, Lease, claim_batch};
 use super::inspect::{Announcement, Conditions, Meeting, Peers, meet_peers};
 use super::lend::Task;
-use super::operate::erase::Cue;
 use super::settle::early::Attempts;
 use super::settle::{self, LateConfirm, PendingConfirmsResult, SettleResult, Settling, write_confirms};
+use super::sql::SecretIndex;
 use super::store::{ClaimResult, Store};
-use super::table::advice::quick_findings;
 use crate::clock::Timed;
 use crate::config::Settings;
 use crate::error::Result;
@@ -29,37 +29,59 @@ pub(crate) struct Claimer {
     estimates: Estimates,
     /// The attempts that the current drain must not repeat, although the table may show them as due.
     early_attempts: Vec<Attempts>,
-    /// If this is true, the table is checked before the relay looks for other relays. The check then shares the
-    /// transaction in which the new session has read the table's columns.
-    pub(crate) inspects_first: bool,
-    /// The moment at which that check has found no problem.
-    pub(crate) found_sound: Option<Instant>,
+    presence: Arc<Mutex<Presence>>,
+    on_secrets: Arc<dyn Fn() + Send + Sync>,
+}
+
+/// What a relay's sessions tell other relays, and learn of them. Sessions are opened on several threads.
+#[derive(Default)]
+struct Presence {
+    /// This is `None` unless the relay works.
+    own: Option<Announcement>,
+    /// The other relays, as the newest session has found them. The list stays here until the relay takes it.
+    peers: Option<Peers>,
+}
+
+fn lock(presence: &Mutex<Presence>) -> MutexGuard<'_, Presence> {
+    presence.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Claimer {
     pub(crate) fn with(settings: &Settings) -> Self {
-        Self {
+        Self::noting_secrets(settings, || {})
+    }
+
+    /// Works like [`Claimer::with`]. Any thread may call `on_secrets`, when a claim meets a secret event, or a session
+    /// finds that the table has had some.
+    pub(crate) fn noting_secrets(settings: &Settings, on_secrets: impl Fn() + Send + Sync + 'static) -> Self {
+        let mut claimer = Self {
             outbox: Outbox::with(settings),
             estimates: Estimates::new(),
             early_attempts: Vec::new(),
-            inspects_first: false,
-            found_sound: None,
-        }
+            presence: Arc::default(),
+            on_secrets: Arc::new(on_secrets),
+        };
+        let presence = Arc::clone(&claimer.presence);
+        let on_secrets = Arc::clone(&claimer.on_secrets);
+        let database = settings.database.clone();
+        claimer.outbox.pool.prepare = Arc::new(move |pooled| {
+            if pooled.statements.capabilities.secret_index == SecretIndex::Used {
+                on_secrets();
+            }
+            let own = if pooled.has_announced { None } else { lock(&presence).own.clone() };
+            if let Some(own) = own {
+                let peers = pooled.announce(&database, &own)?;
+                lock(&presence).peers = Some(peers);
+            }
+            Ok(())
+        });
+        claimer
     }
 
     /// Takes a claim on the caller's thread, for a caller that need not stop waiting.
     pub(crate) fn claim(&mut self, request: ClaimRequest) -> Result<ClaimResult<Claim>> {
         claim_batch(&mut self.outbox, &mut self.estimates, request)
     }
-}
-
-/// Returns whether the quick checks find no problem of the table. A check that fails must not keep events from being
-/// sent, so only a failure to open the session is an error.
-///
-/// A table whose ids can repeat is not checked here. That check reads the backlog, and could use up the run's time.
-fn is_sound(outbox: &mut Outbox) -> Result<bool> {
-    let has_loose_ids = outbox.with_session(|pooled| Ok(pooled.statements.capabilities.loose_ids))?;
-    Ok(!has_loose_ids && quick_findings(outbox).is_ok_and(|findings| findings.is_empty()))
 }
 
 impl Store for Claimer {
@@ -76,12 +98,13 @@ impl Store for Claimer {
         self.early_attempts.retain(|attempts| attempts.are_early_in(request.drain_began));
         request.excluded.rows.extend(self.early_attempts.iter().flat_map(|attempts| &attempts.rows));
         let mut estimates = self.estimates;
+        let on_secrets = Arc::clone(&self.on_secrets);
         self.outbox.lend_pool(move |outbox| {
             let claimed = claim_batch(outbox, &mut estimates, request);
             let mut events = claimed.iter().flat_map(|claimed| &claimed.batch.events);
             // The session may be older than the table's first secret event.
             if events.any(|event| has_mark(&event.headers, SECRET)) {
-                outbox.pool.cues.give(Cue::Secrets);
+                on_secrets();
             }
             Ok((estimates, claimed))
         })
@@ -136,28 +159,19 @@ impl Store for Claimer {
         conditions: Conditions,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Option<Result<Meeting>> {
-        let inspects_first = self.inspects_first;
-        let work = move |outbox: &mut Outbox| {
-            let is_sound = inspects_first && outbox.together(is_sound)?;
-            Ok((is_sound, meet_peers(outbox, &own, &conditions)?))
-        };
-        let (is_sound, meeting) = match self.outbox.lend_pool_and_wait(work, is_cancelled)? {
-            Ok(answers) => answers,
-            Err(error) => return Some(Err(error)),
-        };
-        self.found_sound = is_sound.then(Instant::now);
-        Some(Ok(meeting))
+        self.outbox.lend_pool_and_wait(move |outbox| meet_peers(outbox, &own, &conditions), is_cancelled)
     }
 
     fn announce(&mut self, own: Announcement) {
-        self.outbox.pool.announcement = Some(own);
+        lock(&self.presence).own = Some(own);
     }
 
     fn withdraw(&mut self) {
+        *lock(&self.presence) = Presence::default();
         self.outbox.close_sessions();
     }
 
     fn take_peers(&mut self) -> Option<Peers> {
-        self.outbox.pool.peers.take()
+        lock(&self.presence).peers.take()
     }
 }

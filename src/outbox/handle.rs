@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use super::connect::connection::Question;
-use super::operate::erase::Cues;
+use super::operate::facts::Facts;
 use super::pool::{Pool, PooledSession, TakenSession};
+use super::sql::Capabilities;
 use crate::config::{Settings, TableName};
 use crate::error::Result;
 
@@ -16,6 +17,8 @@ use crate::error::Result;
 pub struct Outbox {
     pub(crate) config: Arc<Settings>,
     pub(crate) pool: Pool,
+    /// The facts that an earlier question of the same [`Outbox::together`] has read.
+    pub(super) facts: Option<Facts>,
 }
 
 impl std::fmt::Debug for Outbox {
@@ -28,7 +31,7 @@ impl Outbox {
     /// Makes an outbox with the settings of a relay, routes included. A session is opened when one is first needed.
     pub fn with(settings: &Settings) -> Self {
         let config = Arc::new(settings.clone());
-        Self { pool: Pool::new(Arc::clone(&config), Cues::new()), config }
+        Self { pool: Pool::new(Arc::clone(&config)), config, facts: None }
     }
 
     /// Returns the table's name.
@@ -43,9 +46,15 @@ impl Outbox {
         Ok(result)
     }
 
+    /// Returns the properties of the table that statements depend on. This opens a session unless one is idle.
+    pub(crate) fn capabilities(&mut self) -> Result<Capabilities> {
+        self.with_session(|pooled| Ok(pooled.statements.capabilities))
+    }
+
     /// Closes all sessions. A login that hangs is kept, so that the next call resumes it and does not add another.
     pub(crate) fn close_sessions(&mut self) {
-        self.pool.withdraw();
+        self.pool.close_sessions();
+        self.facts = None;
     }
 
     /// Runs a question, which only reads, within the session's time limits.
@@ -76,6 +85,7 @@ struct Sharing<'a>(&'a mut Outbox);
 
 impl Drop for Sharing<'_> {
     fn drop(&mut self) {
+        self.0.facts = None;
         self.0.pool.stop_sharing();
     }
 }

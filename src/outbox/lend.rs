@@ -36,7 +36,7 @@ impl Outbox {
         work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
     ) -> Task<T> {
         let (reply, task) = unbounded();
-        let mut lent = Self { config: Arc::clone(&self.config), pool: self.pool.take() };
+        let mut lent = Self { config: Arc::clone(&self.config), pool: self.pool.take(), facts: None };
         // If the thread cannot be spawned, `reply` is dropped, and `take_back_pool` reports that as an error.
         let _ = thread::Builder::new().name("outboxd-task".into()).spawn(move || {
             let result = work(&mut lent);
@@ -85,7 +85,7 @@ impl Outbox {
     /// Makes a second `Outbox`, so that background work can use the database while this `Outbox` goes on claiming. The
     /// second one borrows an idle session, or else opens its own.
     pub(crate) fn lend_session(&mut self) -> Self {
-        Self { config: Arc::clone(&self.config), pool: self.pool.split_off() }
+        Self { config: Arc::clone(&self.config), pool: self.pool.split_off(), facts: None }
     }
 
     /// Takes back the session of an `Outbox` from [`Outbox::lend_session`].

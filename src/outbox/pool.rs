@@ -16,10 +16,7 @@ use super::claim::queries::Begun;
 use super::connect::failure::{failure, met_moved_row};
 use super::connect::opener::SessionOpener;
 use super::connect::session::DatabaseSession;
-use super::inspect::{Announcement, Peers};
-use super::operate::erase::{Cue, Cues};
-use super::operate::facts::Facts;
-use super::sql::{SecretIndex, Statements};
+use super::sql::Statements;
 use super::table;
 use super::table::definition::TableDefinition;
 
@@ -37,34 +34,28 @@ const SESSIONS_MAX: usize = 4;
 /// another transaction has made progress.
 const REPEATS_MAX: usize = 64;
 
+/// The work that the pool's owner wants done on a session right after its login, and again before each use.
+pub(super) type Preparation = Arc<dyn Fn(&mut PooledSession) -> Result<()> + Send + Sync>;
+
 /// The idle sessions of an outbox, and the sessions that are being pre-opened for it.
 pub(crate) struct Pool {
     config: Arc<Settings>,
-    /// Tells the relay's eraser that the table has secret events.
-    pub(crate) cues: Cues,
+    pub(super) prepare: Preparation,
     /// The sessions that are not in use. The last one is taken first.
     pub(crate) idle: Vec<PooledSession>,
-    /// The last idle session, once it is older than [`SESSION_LIFE`]. It stays open until the next session has
-    /// announced the relay. A server without free connections would give its place to another client, and a new relay
+    /// The last idle session, once it is older than [`SESSION_LIFE`]. It stays open until the next session is
+    /// prepared. A server without free connections would give its place to another client, and a new relay
     /// would find the table unattended.
     expired: Option<PooledSession>,
     opening: SessionOpener,
     /// This is true within [`Outbox::together`](super::Outbox::together).
     pub(super) is_sharing: bool,
-    /// The facts that an earlier question has read, for as long as `is_sharing` is true.
-    pub(super) facts: Option<Facts>,
     /// Receives the sessions that background threads are pre-opening.
     preopening: Option<Receiver<Result<PooledSession>>>,
     /// The last time at which pre-opening a session failed. The pool does not try again for [`SESSION_LIFE`].
     preopen_failed: Option<Instant>,
     /// Each session holds a weak reference to this value, so the weak count is the number of sessions, idle or in use.
     members: Arc<()>,
-    /// The values that each new session makes visible to other relays. This is `None` unless the pool belongs to a
-    /// working relay.
-    pub(super) announcement: Option<Announcement>,
-    /// The other relays on the same table, as found by the newest session. The list stays here until the relay takes
-    /// it.
-    pub(super) peers: Option<Peers>,
 }
 
 /// A database session, together with the SQL statements that were adapted to the table's columns when the session was
@@ -78,8 +69,6 @@ pub(crate) struct PooledSession {
     /// True if the session is known to reach the server without a pooler.
     pub(super) is_direct: bool,
     pub(super) has_announced: bool,
-    /// The other relays on the same table, as found by this session. The list stays here until the pool takes it.
-    pub(super) peers: Option<Peers>,
     /// Set while this session opens a transaction in advance for the next claim (see `claim/ahead.rs`). The claim takes
     /// the transaction over by receiving from this channel.
     pub(super) ahead: Option<Receiver<Begun>>,
@@ -96,26 +85,24 @@ pub(crate) struct TakenSession<T> {
 }
 
 impl Pool {
-    pub(super) fn new(config: Arc<Settings>, cues: Cues) -> Self {
+    pub(super) fn new(config: Arc<Settings>) -> Self {
         Self {
             config,
-            cues,
+            prepare: Arc::new(|_| Ok(())),
             idle: Vec::new(),
             expired: None,
             opening: SessionOpener::default(),
             is_sharing: false,
-            facts: None,
             preopening: None,
             preopen_failed: None,
             members: Arc::default(),
-            announcement: None,
-            peers: None,
         }
     }
 
-    /// Returns a pool of the same database that has no session and no announcement.
+    /// Returns a pool of the same database that has no session.
     fn emptied(&self) -> Self {
-        Self { opening: self.opening.clone(), ..Self::new(Arc::clone(&self.config), self.cues.clone()) }
+        let prepare = Arc::clone(&self.prepare);
+        Self { prepare, opening: self.opening.clone(), ..Self::new(Arc::clone(&self.config)) }
     }
 
     /// Runs `work` on a session, and hands the session to the caller. After an error the session is closed, which rolls
@@ -150,7 +137,7 @@ impl Pool {
         Ok(TakenSession { pooled, result })
     }
 
-    /// Opens a session that announces the relay, and then closes the expired one. If the server has no free connection,
+    /// Opens and prepares a session, and then closes the expired one. If the server has no free connection,
     /// the expired session is renewed instead.
     fn open_or_renew(&mut self) -> Result<PooledSession> {
         if Arc::weak_count(&self.members) > SESSIONS_MAX {
@@ -168,13 +155,13 @@ impl Pool {
         };
         session.is_sharing = self.is_sharing;
         let mut pooled = PooledSession::new(session, &self.config.database, Some(&self.config))?;
-        pooled.announce(&self.config.database, self.announcement.as_ref())?;
+        (self.prepare)(&mut pooled)?;
         drop(expired);
         Ok(pooled)
     }
 
     fn run_on<T>(
-        &mut self,
+        &self,
         pooled: &mut PooledSession,
         work: impl FnMut(&mut PooledSession) -> Result<T>,
     ) -> Result<T> {
@@ -182,11 +169,7 @@ impl Pool {
         // makes the session roll that transaction back before `work` runs.
         pooled.ahead = None;
         pooled.session.is_sharing = self.is_sharing;
-        pooled.announce(&self.config.database, self.announcement.as_ref())?;
-        self.peers = pooled.peers.take().or(self.peers.take());
-        if pooled.statements.capabilities.secret_index == SecretIndex::Used {
-            self.cues.give(Cue::Secrets);
-        }
+        (self.prepare)(pooled)?;
         pooled.run(work)
     }
 
@@ -204,11 +187,11 @@ impl Pool {
             let config = self.config.clone();
             let opened = opened.clone();
             let member = Arc::downgrade(&self.members);
-            let announcement = self.announcement.clone();
+            let prepare = Arc::clone(&self.prepare);
             let mut opening = self.opening.clone();
             let open = move || {
                 let mut pooled = PooledSession::open(&config.database, Some(&config), &mut opening)?;
-                pooled.announce(&config.database, announcement.as_ref())?;
+                prepare(&mut pooled)?;
                 Ok(PooledSession { _member: member, ..pooled })
             };
             // If the thread cannot be spawned, no session is pre-opened, and a later claim opens its own.
@@ -232,30 +215,24 @@ impl Pool {
             idle: self.idle.pop().into_iter().collect(),
             expired: self.expired.take(),
             members: Arc::clone(&self.members),
-            announcement: self.announcement.clone(),
             ..self.emptied()
         }
     }
 
-    /// Takes back the sessions of a pool from [`Pool::split_off`]. The count of sessions and the announcement are
-    /// restored too, because this pool has lost them if it was lent meanwhile to work that was abandoned.
+    /// Takes back the sessions of a pool from [`Pool::split_off`]. The count of sessions is restored too, because this
+    /// pool has lost it if it was lent meanwhile to work that was abandoned.
     pub(super) fn rejoin(&mut self, other: Self) {
-        let Self { idle, members, announcement, peers, .. } = other;
-        self.idle.splice(..0, idle);
-        self.members = members;
-        self.announcement = announcement;
-        self.peers = self.peers.take().or(peers);
+        self.idle.splice(..0, other.idle);
+        self.members = other.members;
     }
 
     /// Ends the transactions that questions have left open. A session on which that fails is closed.
     pub(super) fn stop_sharing(&mut self) {
         self.is_sharing = false;
-        self.facts = None;
         self.idle.retain_mut(|pooled| pooled.session.stop_sharing().is_ok());
     }
 
-    /// Ends the announcement, by closing the sessions that have made it.
-    pub(super) fn withdraw(&mut self) {
+    pub(super) fn close_sessions(&mut self) {
         *self = Self { members: Arc::clone(&self.members), ..self.emptied() };
     }
 
@@ -370,7 +347,6 @@ impl PooledSession {
             opened: Instant::now(),
             is_direct: false,
             has_announced: false,
-            peers: None,
             ahead: None,
             begun: None,
             _member: Weak::new(),

@@ -114,12 +114,10 @@ impl<T: Store, B: Connector> Engine<T, B> {
     }
 
     fn look_for_obstacle(&mut self, mode: DrainMode, stop: &Stop) -> Result<()> {
-        let broker = self.link.connect_if_needed(&self.config, stop)?;
-        self.report.connected_to(broker.node());
-        self.report.record_broker_state(broker.state());
+        let node = self.connect_broker(stop)?;
         let since = clock::now();
-        let Some(node) = broker.node().cloned() else {
-            // The simulation's broker has no name.
+        let Some(node) = node else {
+            // The scripted broker of the unit tests has no name.
             self.admission = Admission::Working { since };
             return Ok(());
         };

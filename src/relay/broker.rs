@@ -7,6 +7,7 @@ use crossbeam_channel::{Receiver, bounded};
 
 use crate::clock;
 use crate::config::Settings;
+use crate::diagnosis::broker::{RejectedDestination, rejected_destinations};
 use crate::error::Result;
 use crate::event::Outcome;
 use crate::event::last_error::MissingConfirm;
@@ -74,6 +75,11 @@ pub(super) trait Connection: Sized {
     /// that the connection can be replaced.
     fn needs_renewal(&mut self) -> bool {
         self.token_expiry().is_some_and(|token_expiry| clock::now() >= token_expiry.renew_at)
+    }
+
+    /// Returns the configured destinations if the broker would refuse events for every one of them.
+    fn rejected_destinations(&mut self, _config: &Settings) -> Result<Vec<RejectedDestination>> {
+        Ok(Vec::new())
     }
 
     fn close(self, _limit: Duration) {}
@@ -154,6 +160,10 @@ impl Connection for Session {
 
     fn token_expiry(&mut self) -> Option<&mut TokenExpiry> {
         self.token_expiry.as_mut()
+    }
+
+    fn rejected_destinations(&mut self, config: &Settings) -> Result<Vec<RejectedDestination>> {
+        rejected_destinations(self, config)
     }
 
     fn close(self, limit: Duration) {

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::event::Outcome;
 use crate::outbox::claimer::Claimer;
 use crate::outbox::store::Store;
-use crate::publisher::{CLOSE_MAX, JobId, JobResult, State};
+use crate::publisher::{CLOSE_MAX, ConnectedNode, JobId, JobResult, State};
 
 use super::admission::Admission;
 use super::broker::{Connection, Connector, RabbitMq};
@@ -86,6 +86,14 @@ impl<T: Store, B: Connector> Engine<T, B> {
             routes_fact: split::routes_fact(&config.routing),
             config,
         }
+    }
+
+    /// Connects to the broker unless the connection is open, reports its state, and returns its node.
+    pub(super) fn connect_broker(&mut self, stop: &Stop) -> Result<Option<ConnectedNode>> {
+        let broker = self.link.connect_if_needed(&self.config, stop)?;
+        self.report.connected_to(broker.node());
+        self.report.record_broker_state(broker.state());
+        Ok(broker.node().cloned())
     }
 
     /// Returns whether any confirm is waiting to be written, or may still come from the broker.

@@ -8,12 +8,13 @@
 use std::time::Duration;
 
 use crate::clock::Throttle;
-use crate::diagnosis::broker::rejected_destinations;
 use crate::error::Result;
 use crate::event::Tally;
+use crate::outbox::store::Store;
 use crate::publisher;
 
 use super::Stop;
+use super::broker::{Connection, Connector};
 use super::destinations::Revisit;
 use super::engine::Engine;
 use super::subject;
@@ -43,21 +44,25 @@ impl FirstConfirm {
 
     /// Asks the broker whether the configured destinations exist, unless it was asked recently or has a usable one. The
     /// caller reports an error from here as the error of the next tick.
-    pub(super) fn before_tick(&mut self, engine: &mut Engine, stop: &Stop) -> Result<()> {
+    pub(super) fn before_tick(
+        &mut self,
+        engine: &mut Engine<impl Store, impl Connector>,
+        stop: &Stop,
+    ) -> Result<()> {
         if self.state != State::Checking || !self.throttle.is_due() {
             return Ok(());
         }
 
         engine.receive_late();
         let session = engine.link.connect_if_needed(&engine.config, stop)?;
-        let mut rejected = rejected_destinations(session, &engine.config);
+        let mut rejected = session.rejected_destinations(&engine.config);
         // If the connection was lost, check once more on a new one; otherwise the tick would reconnect and send to
         // unchecked destinations. There is no third try, because a check that itself ends connections must not keep the
         // relay from sending for ever.
         if matches!(session.state(), publisher::State::Lost(_)) {
             engine.receive_late();
             let session = engine.link.connect_if_needed(&engine.config, stop)?;
-            rejected = rejected_destinations(session, &engine.config);
+            rejected = session.rejected_destinations(&engine.config);
         }
         let rejected = rejected?;
 
@@ -72,7 +77,11 @@ impl FirstConfirm {
     }
 
     /// Updates the state from a tick's outcomes. Returns whether events that were left in the table may be sent now.
-    pub(super) fn after_tick(&mut self, engine: &mut Engine, tally: &Tally) -> bool {
+    pub(super) fn after_tick(
+        &mut self,
+        engine: &mut Engine<impl Store, impl Connector>,
+        tally: &Tally,
+    ) -> bool {
         match self.state {
             State::Confirmed => return false,
             _ if tally.published > 0 => {

@@ -18,6 +18,8 @@ pub(super) struct RunLimits {
     /// The number of rows that may still be moved from sources into the outbox.
     moves: Option<u64>,
     pub(super) move_pause: MovePause,
+    /// The moment at which the move of the last tick ended, if that tick had one.
+    pub(super) moved_until: Option<Instant>,
 }
 
 /// Says whether a move has returned with rows left in its sources. The move's thread sets this. Only the next tick

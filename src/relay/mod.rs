@@ -31,9 +31,10 @@
 //! on using the relay. In a relay that runs on its own thread, such a panic ends the relay, and the handle's status
 //! reports it.
 
-// These two files are the main path. Read them first.
+// These files are the main path. Read them first.
 mod drain;
 mod open_claim;
+mod poll;
 
 // These modules serve the main path: they say where and how much to claim, keep the order per key, survive faults, and
 // report to the log and the observers.
@@ -44,6 +45,7 @@ mod concurrency;
 mod cursor;
 mod destinations;
 mod engine;
+mod environment;
 mod first_confirm;
 mod key_queues;
 mod limits;
@@ -51,15 +53,13 @@ mod link;
 mod pending;
 mod phase;
 mod report;
-mod setup;
-mod snapshot;
 mod sources;
-mod stand_by;
 mod tick;
 mod walk;
 
-// `host` has the alternatives to `Relay::run` (a background thread, stage 1, a dry run), and also LISTEN/NOTIFY and
-// retention. `stop` lets the caller stop the relay.
+// `chores` has the work between two ticks, such as retention. `host` has the alternatives to `Relay::run` (a background
+// thread, stage 1, a dry run), and also LISTEN/NOTIFY. `stop` lets the caller stop the relay.
+mod chores;
 mod host;
 mod stop;
 
@@ -67,13 +67,12 @@ pub(crate) mod subject;
 
 use std::time::{Duration, Instant};
 
-use crate::clock;
+use crate::clock::{self, Throttle};
 use crate::config::Settings;
 use crate::error::{Error, Server};
 use crate::event::Tally;
 use crate::outbox::Outbox;
-use crate::outbox::inspect::stay_visible;
-use crate::outbox::operate::erase::Cue;
+use crate::outbox::claimer::Claimer;
 use crate::outbox::operate::may_hide_rows;
 use crate::outbox::table::advice::quick_findings;
 use crate::source::Mover;
@@ -92,31 +91,16 @@ pub use report::happening::Happening;
 pub use report::health::Trouble;
 pub use stop::Stop;
 
-use concurrency::DrainMode;
+use broker::RabbitMq;
+use chores::{Chores, Cue, Eraser, INSPECT_MIN};
 use destinations::State as DestinationState;
 use engine::Engine;
-use first_confirm::FirstConfirm;
-use host::eraser::Eraser;
-use host::retention::Retention;
+use environment::{OnTick, Real};
 use limits::RunLimits;
+use poll::{OnRefusal, Poll};
 use report::LogScope;
-use snapshot::SnapshotLog;
 use sources::Sources;
 use walk::Walk;
-
-/// A nudge is a request to poll at once, for example after a commit. After an error, nudges start no tick for this
-/// long, so that frequent commits do not make the relay hammer a failing server.
-const NUDGE_PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
-
-/// An idle relay wakes up this often, to check the broker's connection and to report to its observers that it is alive.
-const IDLE_WAKE_UP: Duration = Duration::from_secs(1);
-
-/// The relay checks the table for problems, such as a missing index, once in this many poll intervals, but within the
-/// two limits below. The check is rare because it costs as much as dozens of idle polls. It still has to run about once
-/// a minute, because nothing else tells the relay that row security has begun to hide its events.
-const INSPECT_POLLS: u32 = 50;
-const INSPECT_MIN: Duration = Duration::from_secs(15);
-const INSPECT_MAX: Duration = Duration::from_secs(50);
 
 /// A tick waits for the first probe after a timeout, so that a broker which is slow but well gets its events in the
 /// same tick. A process that exits afterwards also waits for the other probes, unless their queue is known to be
@@ -124,14 +108,6 @@ const INSPECT_MAX: Duration = Duration::from_secs(50);
 const AWAITED_BY_TICK: [DestinationState; 1] = [DestinationState::PossiblySilent];
 const AWAITED_BEFORE_EXIT: [DestinationState; 3] =
     [DestinationState::PossiblySilent, DestinationState::Untried, DestinationState::Undecided];
-
-/// Says what a polling relay does if a working relay certainly publishes to another broker.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum OnRefusal {
-    /// The relay reports an outage until the other relay is gone, because its host must go on.
-    Wait,
-    Return,
-}
 
 /// The result of [`Relay::tick`] or [`Relay::drain`].
 #[derive(Debug, Clone)]
@@ -192,12 +168,9 @@ pub struct Relay {
     engine: Engine,
     walk: Walk,
     sources: Sources,
-    retention: Retention,
     eraser: Eraser,
-    first_confirm: FirstConfirm,
-    snapshot_log: SnapshotLog,
-    /// The moment at which `run` last checked the table for problems, such as a missing index.
-    inspected: Option<Instant>,
+    /// The moment at which [`Relay::once`] has found no problem of the table.
+    found_sound: Option<Instant>,
 }
 
 impl std::fmt::Debug for Relay {
@@ -209,16 +182,11 @@ impl std::fmt::Debug for Relay {
 impl Relay {
     /// Creates a relay, without connecting and without starting a thread. The relay connects at its first tick.
     pub fn with(settings: Settings) -> Self {
-        Self {
-            engine: Engine::new(settings),
-            walk: Walk::new(),
-            sources: Sources::default(),
-            retention: Retention::default(),
-            eraser: Eraser::default(),
-            first_confirm: FirstConfirm::new(),
-            snapshot_log: SnapshotLog::default(),
-            inspected: None,
-        }
+        let eraser = Eraser::new();
+        let of_claimer = eraser.clone();
+        let claimer = Claimer::noting_secrets(&settings, move || of_claimer.cue(Cue::Secrets));
+        let engine = Engine::on(claimer, RabbitMq, settings);
+        Self { engine, walk: Walk::new(), sources: Sources::default(), eraser, found_sound: None }
     }
 
     /// Returns the relay's [`Outbox`], with which an operator lists, retries, skips and purges events.
@@ -281,7 +249,7 @@ impl Relay {
     /// After the request to stop it finishes or releases the events in flight, which takes `grace` at most as long as
     /// the database answers.
     pub fn run(&mut self, stop: &Stop) -> Tally {
-        self.run_reporting(stop, |_, _| {})
+        self.poll(stop, OnRefusal::Wait, &|_, _, _| {})
     }
 
     /// Works like [`Relay::run`], for a process that does nothing else.
@@ -289,138 +257,22 @@ impl Relay {
     /// # Errors
     /// Before this relay began to work, it has met one that certainly publishes to another broker.
     pub(crate) fn run_unless_refused(&mut self, stop: &Stop) -> Result<Tally, Error> {
-        let total = self.poll(stop, OnRefusal::Return, |_, _| {});
+        let total = self.poll(stop, OnRefusal::Return, &|_, _, _| {});
         match self.engine.admission.refusal() {
             Some(error) => Err(error),
             None => Ok(total),
         }
     }
 
-    /// Does the work of [`Relay::run`], and calls `on_tick` after each tick.
-    fn run_reporting(&mut self, stop: &Stop, on_tick: impl FnMut(&Self, &Tick)) -> Tally {
-        self.poll(stop, OnRefusal::Wait, on_tick)
-    }
-
-    fn poll(&mut self, stop: &Stop, on_refusal: OnRefusal, mut on_tick: impl FnMut(&Self, &Tick)) -> Tally {
+    fn poll(&mut self, stop: &Stop, on_refusal: OnRefusal, on_tick: OnTick<'_>) -> Tally {
         // Other relays may wait on the caller's signal, and each clone gets every nudge.
         let stop = &stop.clone();
         let _wake_up = self.wake_up(stop);
-        let _erasing = self.eraser.start(&self.engine.config, &self.engine.table.outbox);
-        let mut total = Tally::default();
-        let mut next_poll = Instant::now();
-        let mut has_checked_setup = false;
-        self.engine.report.logs = LogScope::Summaries;
-        self.engine.limits = RunLimits::default();
-        self.walk.begin_polling();
-
-        while !stop.requested() {
-            let checked = self.first_confirm.before_tick(&mut self.engine, stop);
-            let mut tick = match checked.and_then(|()| self.engine.seek_admission(DrainMode::Poll, stop)) {
-                Ok(()) if on_refusal == OnRefusal::Return && self.engine.admission.refusal().is_some() => {
-                    break;
-                }
-                Ok(()) if self.engine.admission.obstacle().is_some() => self.stand_by(stop),
-                Ok(()) => self.sources.tick(&mut self.engine, &mut self.walk, stop),
-                Err(error) => self.engine.tick_with(&mut self.walk, DrainMode::Poll, stop, |_, _| Err(error)),
-            };
-            tick.more |= self.first_confirm.after_tick(&mut self.engine, &tick.tally);
-            self.count_expired_secrets(&mut tick);
-            total += tick.tally;
-            on_tick(self, &tick);
-
-            if !has_checked_setup && tick.trouble.is_none() && !stop.requested() {
-                setup::log_warnings(&mut self.engine, stop);
-                has_checked_setup = true;
-            }
-            self.inspect(&tick, stop);
-            self.stay_visible(&tick, stop);
-            if self.engine.admission.obstacle().is_some() {
-                self.wait_for_next_look(stop);
-                continue;
-            }
-
-            let next =
-                self.engine.next_tick(&self.walk, &tick, self.sources.moved_until.take(), &mut next_poll);
-            let deferred = self.walk.deferred_until().filter(|at| *at < next && tick.trouble.is_none());
-            let is_woken = self.idle(&tick, deferred.unwrap_or(next), stop);
-            self.walk.set_between_polls(deferred.is_some() && !is_woken && Instant::now() < next);
-        }
-        total
-    }
-
-    /// Checks the table for problems at intervals, because a migration can damage the table without causing an error,
-    /// for example by dropping an index. Also looks for the cause of slow searches.
-    fn inspect(&mut self, tick: &Tick, stop: &Stop) {
-        let is_down = tick.trouble.as_ref().is_some_and(|trouble| !trouble.error.may_be_of_table());
-        if is_down || stop.requested() || !self.is_inspection_due() {
-            return;
-        }
-
-        // An error is ignored here, because the next tick meets and reports the same error.
-        if let Some(Ok(findings)) = self.outbox().lend_pool_and_wait(quick_findings, || stop.requested()) {
-            self.engine.report.found(subject::TABLE, findings);
-        }
-        let was_search_slow = self.walk.take_was_slow();
-        self.snapshot_log.update(&mut self.engine, was_search_slow, stop);
-        self.inspected = Some(Instant::now());
-    }
-
-    fn is_inspection_due(&self) -> bool {
-        let pause = (INSPECT_POLLS * self.engine.config.interval).clamp(INSPECT_MIN, INSPECT_MAX);
-        self.inspected.is_none_or(|at| at.elapsed() >= pause)
-    }
-
-    /// Keeps a database session during an outage of the broker, in which no tick gets as far as the database. If the
-    /// database restarted meanwhile, a stand-by would otherwise take this relay to be gone.
-    fn stay_visible(&mut self, tick: &Tick, stop: &Stop) {
-        if !tick.has_trouble_at(Server::Broker) || stop.requested() {
-            return;
-        }
-        if self.engine.admission.is_working() {
-            // An error is ignored here, because a tick reports it once the broker is back.
-            self.outbox().lend_pool_and_wait(stay_visible, || stop.requested());
-        } else {
-            self.outbox().pool.cues.give(Cue::NoSession);
-        }
-    }
-
-    /// Purges old events if there is time for that. Then waits until `next`, or until a nudge asks for an earlier poll.
-    /// Returns whether a nudge has ended the wait.
-    fn idle(&mut self, tick: &Tick, next: Instant, stop: &Stop) -> bool {
-        if tick.stopped || tick.trouble.is_some() {
-            // Ignore nudges (requests to poll now) for a short time, to spare the failing server. Later nudges do start
-            // a tick, because a new commit may mean that the outage is over.
-            let earliest = next.min(Instant::now() + NUDGE_PAUSE_AFTER_ERROR);
-            self.wait_in_steps(stop, earliest, |until| stop.wait_until(until));
-        } else if let Some(retention) = self.engine.config.retention {
-            let alive = || self.engine.report.emit(Happening::Alive);
-            self.retention.purge(&mut self.engine.table.outbox, retention, stop, next, alive);
-        }
-
-        let is_woken = self.wait_in_steps(stop, next, |until| stop.wait_for_nudge(until));
-        if is_woken {
-            self.walk.nudged();
-            self.engine.report.emit(Happening::Woken);
-        }
-        is_woken
-    }
-
-    /// Calls `wait` in short steps until the given moment, and returns true as soon as `wait` does. A lost connection
-    /// also ends the wait, so that the next tick opens a new one, and so does the end of a probe.
-    fn wait_in_steps(&mut self, stop: &Stop, until: Instant, wait: impl Fn(Instant) -> bool) -> bool {
-        loop {
-            let is_lost = self.engine.maintain_broker();
-            self.engine.report.idle();
-            if is_lost || self.engine.watch_probes() {
-                return false;
-            }
-            if wait(until.min(Instant::now() + IDLE_WAKE_UP)) {
-                return true;
-            }
-            if stop.requested() || Instant::now() >= until {
-                return false;
-            }
-        }
+        let Self { engine, walk, sources, eraser, .. } = self;
+        let chores = Chores::start(&engine.config, eraser);
+        let source_checks = Throttle::new(0, chores::inspection_pause(&engine.config));
+        let environment = Real { sources, eraser, chores, source_checks, on_tick };
+        Poll { engine, walk, environment, stop }.run(on_refusal)
     }
 
     /// If `listen` is set, starts a listener that wakes the relay when new events are committed.
@@ -461,8 +313,9 @@ impl Relay {
         self.engine.report.logs = LogScope::Events;
         let until = time.map(clock::after);
         self.engine.limits = RunLimits::new(until, events);
-        let mut tick =
-            self.tick_while(stop, &AWAITED_BY_TICK, |tick, engine| tick.more && !engine.limits.are_reached());
+        let mut tick = self.tick_while(Ok(()), stop, &AWAITED_BY_TICK, |tick, engine| {
+            tick.more && !engine.limits.are_reached()
+        });
         self.erase(&mut tick, stop, until);
         tick
     }
@@ -472,11 +325,13 @@ impl Relay {
         self.engine.report.logs = LogScope::Events;
         let until = time.map(clock::after);
         self.engine.limits = RunLimits::new(until, events);
-        self.engine.table.inspects_first = true;
-        let mut tick = self
-            .tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| tick.more && !engine.limits.are_reached());
+        let is_sound = chores::is_sound(&mut self.engine, stop);
+        self.found_sound = (is_sound == Ok(true)).then(Instant::now);
+        let mut tick = self.tick_while(is_sound.map(drop), stop, &AWAITED_BEFORE_EXIT, |tick, engine| {
+            tick.more && !engine.limits.are_reached()
+        });
         if tick.has_trouble_at(Server::Broker) {
-            self.outbox().pool.cues.give(Cue::NoSession);
+            self.eraser.cue(Cue::NoSession);
         }
         self.erase(&mut tick, stop, until);
         tick
@@ -485,7 +340,7 @@ impl Relay {
     /// Returns the problems of the table after [`Relay::once`], which has ended with `trouble`. The table is not
     /// checked again if it had no problem at the start of a short run.
     pub(crate) fn table_findings(&mut self, trouble: Option<&Trouble>) -> Result<Vec<Finding>, Error> {
-        let was_sound = self.engine.table.found_sound.is_some_and(|at| at.elapsed() < INSPECT_MIN);
+        let was_sound = self.found_sound.is_some_and(|at| at.elapsed() < INSPECT_MIN);
         if was_sound && trouble.is_none() {
             return Ok(Vec::new());
         }
@@ -501,14 +356,7 @@ impl Relay {
         let overtime = self.engine.config.grace / 2;
         let is_cancelled = move || stop.requested() || until.is_some_and(|until| until.elapsed() > overtime);
         self.eraser.erase_now(&mut self.engine.table.outbox, is_cancelled);
-        self.count_expired_secrets(tick);
-    }
-
-    /// Adds the events that the eraser has marked as EXPIRED to the tick and to the metrics, as if a claim had done so.
-    fn count_expired_secrets(&mut self, tick: &mut Tick) {
-        let Some(tally) = self.eraser.take_expired() else { return };
-        self.engine.report.emit(Happening::Settled { tally: &tally, took: Duration::ZERO });
-        tick.tally += tally;
+        self.eraser.count_expired(tick, &mut self.engine.report);
     }
 
     /// Publishes events until none is due, and retries after transient errors and after a rejected login at the
@@ -525,7 +373,7 @@ impl Relay {
         let until = clock::after(limit);
         self.engine.report.logs = LogScope::Outages;
         self.engine.limits = RunLimits::new(Some(until), None);
-        let mut tick = self.tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| {
+        let mut tick = self.tick_while(Ok(()), stop, &AWAITED_BEFORE_EXIT, |tick, engine| {
             let left = until.saturating_duration_since(Instant::now());
             let pause = if tick.more { Some(Duration::ZERO) } else { engine.report.health.retry_after(left) };
             pause.is_some_and(|pause| pause < left && !stop.wait_until(clock::after(pause)))
@@ -549,9 +397,11 @@ impl Relay {
     }
 
     /// Runs ticks until `again` returns false, and no probe of a destination in one of the states `awaited` is answered
-    /// any more. Returns the last tick, with its tally replaced by the sum over all ticks.
+    /// any more. Returns the last tick, with its tally replaced by the sum over all ticks. If the caller's
+    /// `connecting` has failed, the first tick only reports that.
     fn tick_while(
         &mut self,
+        mut connecting: Result<(), Error>,
         stop: &Stop,
         awaited: &[DestinationState],
         again: impl Fn(&Tick, &mut Engine) -> bool,
@@ -563,7 +413,10 @@ impl Relay {
         let probes_ended_before = self.engine.destinations.probes_ended_late;
         let mut may_reconnect = true;
         let tick = loop {
-            let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
+            let tick = match std::mem::replace(&mut connecting, Ok(())) {
+                Ok(()) => self.sources.tick(&mut self.engine, &mut self.walk, stop),
+                failed => self.engine.tick_without_drain(&mut self.walk, failed, stop),
+            };
             total += tick.tally;
             if again(&tick, &mut self.engine) {
                 continue;

@@ -40,8 +40,6 @@ const WAKE_UP: Duration = Duration::from_millis(5);
 #[derive(Default)]
 pub(super) struct Sources {
     pub(super) mover: Mover,
-    /// The moment at which the move of the last tick ended, if that tick had one.
-    pub(super) moved_until: Option<Instant>,
 }
 
 impl Sources {
@@ -215,7 +213,7 @@ impl RunningMove<Engine> for MoveThread<'_> {
         engine.table.outbox.take_back_session(self.borrower);
         let (mover, moved, ended) = end?;
         self.sources.mover = mover;
-        self.sources.moved_until = Some(ended);
+        engine.limits.moved_until = Some(ended);
         self.sources.record(engine, moved?);
         Ok(())
     }

@@ -84,7 +84,8 @@ impl Stop {
         self.wait(deadline, true)
     }
 
-    fn wait(&self, deadline: Instant, ends_on_nudge: bool) -> bool {
+    /// Returns whether a nudge has ended the wait.
+    pub(super) fn wait(&self, deadline: Instant, ends_on_nudge: bool) -> bool {
         let left = deadline.saturating_duration_since(Instant::now());
         let waits = |flags: &mut StopFlags| {
             let is_nudged = flags.nudges > self.taken.load(Relaxed);

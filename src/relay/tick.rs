@@ -1,8 +1,6 @@
 //! Runs a tick. A tick consists of one drain, plus further drains on new connections if the broker's connection is lost
 //! during it.
 
-use std::time::Instant;
-
 use crate::clock;
 use crate::error::{Result, Server};
 use crate::outbox::store::Store;
@@ -15,7 +13,6 @@ use super::destinations::Revisit;
 use super::drain::drain;
 use super::engine::Engine;
 use super::phase::DrainEnd;
-use super::walk::Walk;
 use super::{Stop, Tick};
 
 /// A tick reconnects at most this many times. If one message makes the broker close the connection, the publisher finds
@@ -100,29 +97,14 @@ impl<T: Store, B: Connector> Engine<T, B> {
         end
     }
 
-    /// Returns the time of the next tick: the next poll, or sooner if more events are due or a server has an outage.
-    ///
-    /// A poll that became due during the tick is skipped, because the drain has found its events. But the drain does
-    /// not look at the sources, so a poll that became due after `moved_until` still runs.
-    pub(super) fn next_tick(
-        &self,
-        walk: &Walk,
-        tick: &Tick,
-        moved_until: Option<Instant>,
-        next_poll: &mut Instant,
-    ) -> Instant {
-        let now = clock::now();
-        let interval = self.config.interval;
-        // A tick between two polls only continues a paused search. If a poll became due during such a tick, that poll
-        // must still run.
-        while *next_poll <= moved_until.unwrap_or(now) && !walk.is_between_polls() {
-            *next_poll += interval;
-        }
-        match self.report.health.retry_after(interval) {
-            _ if tick.more => now,
-            Some(pause) => (*next_poll).min(now + pause),
-            None => *next_poll,
-        }
+    /// Returns a tick that sends nothing, and reports the `result` of the work that has taken its place.
+    pub(super) fn tick_without_drain(
+        &mut self,
+        cursor: &mut dyn Cursor,
+        result: Result<()>,
+        stop: &Stop,
+    ) -> Tick {
+        self.tick_with(cursor, DrainMode::Poll, stop, |_, _| result.map(|()| DrainEnd::NothingDue))
     }
 
     /// Tries once more to write the confirms that are not in the table yet, because the process may exit after this

@@ -192,16 +192,9 @@ pub(crate) fn rehearse_claim(outbox: &mut Outbox) -> Result<()> {
 }
 
 impl PooledSession {
-    /// Announces a working relay on this session, unless the session has done that before.
-    pub(in crate::outbox) fn announce(
-        &mut self,
-        database: &Database,
-        own: Option<&Announcement>,
-    ) -> Result<()> {
-        if let (Some(own), false) = (own, self.has_announced) {
-            self.peers = Some(self.meet(database, own, &Conditions::NONE)?.peers);
-        }
-        Ok(())
+    /// Announces a working relay on this session, and returns the other relays.
+    pub(in crate::outbox) fn announce(&mut self, database: &Database, own: &Announcement) -> Result<Peers> {
+        Ok(self.meet(database, own, &Conditions::NONE)?.peers)
     }
 
     fn meet(&mut self, database: &Database, own: &Announcement, conditions: &Conditions) -> Result<Meeting> {

@@ -80,7 +80,7 @@ impl AlertFacts {
     /// Works like [`AlertFacts::read_with_history`], but leaves the history of a partitioned table alone. A search for
     /// its newest rows locks each partition and all their indexes, and may read them all.
     pub(crate) fn read_with_cheap_history(outbox: &mut Outbox) -> Result<Self> {
-        if capabilities(outbox)?.has_partitions {
+        if outbox.capabilities()?.has_partitions {
             Self::read(outbox)
         } else {
             Self::read_with_history(outbox)
@@ -91,7 +91,7 @@ impl AlertFacts {
     pub(crate) fn read_with_history(outbox: &mut Outbox) -> Result<Self> {
         let mut facts = Self::read(outbox)?;
         // Without an index on id, a search for the newest rows would read the whole table.
-        if capabilities(outbox)?.has_id_index {
+        if outbox.capabilities()?.has_id_index {
             let interval = sql::seconds(outbox.config.interval);
             let parameters = values![rows_max = HISTORY_ROWS, in_doubt = IN_DOUBT_MARKS.to_vec(), interval];
             let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
@@ -136,7 +136,7 @@ impl AlertFacts {
 
         // The wait of a key's first event includes the time for which the key was blocked. Subtracting that time needs
         // a read of finished rows, which a short wait is not worth, and which costs too much with partitions.
-        let Capabilities { has_id_index, has_partitions, .. } = capabilities(outbox)?;
+        let Capabilities { has_id_index, has_partitions, .. } = outbox.capabilities()?;
         let is_history_cheap = has_id_index && !has_partitions;
         if let Some(first) = head {
             if is_history_cheap && first.time > DUE_MIN {
@@ -161,10 +161,6 @@ pub(crate) fn dated_in_future(outbox: &mut Outbox, rows_max: i64) -> Result<Stra
 fn strays(outbox: &mut Outbox, statement: &str, rows_max: i64) -> Result<Strays> {
     let row = Query::new("looking at the newest events", statement, values![rows_max]).row(outbox)?;
     Strays::read(&row)
-}
-
-fn capabilities(outbox: &mut Outbox) -> Result<Capabilities> {
-    outbox.with_session(|pooled| Ok(pooled.statements.capabilities))
 }
 
 fn wait(row: &Fields) -> Result<Wait> {

@@ -222,7 +222,7 @@ pub(super) fn has_due(outbox: &mut Outbox) -> Result<bool> {
 /// [`Outbox::backlog`] would read all of those events.
 pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
     let query = Query::new("looking for scheduled events", sql::scheduled::ARE_MANY, values![]);
-    let is_indexed = outbox.with_session(|pooled| Ok(pooled.statements.capabilities.has_due_indexes))?;
+    let is_indexed = outbox.capabilities()?.has_due_indexes;
     Ok(is_indexed && query.row(outbox)?.get("are_many")?)
 }
 

@@ -5,8 +5,6 @@
 
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, bounded};
-
 use super::query::{Query, if_denied, read_fact, read_rows};
 use crate::config::TableName;
 use crate::error::remedy::{Command, Remedy};
@@ -24,33 +22,6 @@ const REJECTED_MAX: usize = 8;
 
 /// A look for events that are not erased reads at most this many rows.
 const SAMPLE_ROWS: i64 = 10_000;
-
-/// A reason to look for events to erase. A relay that gets none sends no statement for erasing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cue {
-    /// A claim has met a secret event, or a session has found that the table has had some.
-    Secrets,
-    /// The broker is down, so the relay may have opened no session that could tell.
-    NoSession,
-}
-
-/// Passes a [`Cue`] from the threads that use the database to the one that erases. At most one cue waits.
-#[derive(Clone)]
-pub(crate) struct Cues {
-    sender: Sender<Cue>,
-    pub(crate) receiver: Receiver<Cue>,
-}
-
-impl Cues {
-    pub(crate) fn new() -> Self {
-        let (sender, receiver) = bounded(1);
-        Self { sender, receiver }
-    }
-
-    pub(crate) fn give(&self, cue: Cue) {
-        let _ = self.sender.try_send(cue);
-    }
-}
 
 /// The reason why a secret event, whose row id each variant has, keeps its payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,10 +41,6 @@ pub(crate) enum Unerased {
     },
 }
 
-pub(crate) fn secret_index(outbox: &mut Outbox) -> Result<SecretIndex> {
-    outbox.with_session(|pooled| Ok(pooled.statements.capabilities.secret_index))
-}
-
 /// Erases all events that are ready for it, or stops between two batches if `is_cancelled` returns true. Returns
 /// how many it has erased. `on_expired` gets the size of each batch that it has first marked as EXPIRED.
 ///
@@ -85,7 +52,7 @@ pub(crate) fn erase(
     on_expired: impl Fn(u64),
     is_cancelled: impl Fn() -> bool,
 ) -> Result<u64> {
-    if secret_index(outbox)? == SecretIndex::Missing {
+    if outbox.capabilities()?.secret_index == SecretIndex::Missing {
         let what = format!("table {} lacks the index of secret events", outbox.table());
         return Err(Error::new(Kind::Configuration, what).with_remedy(build_index(outbox.table())));
     }
@@ -164,8 +131,7 @@ pub(crate) fn unerased(
     late_after: Duration,
     reads_partitions: bool,
 ) -> Result<Option<Unerased>> {
-    let Capabilities { secret_index, has_id_index, has_partitions, .. } =
-        outbox.with_session(|pooled| Ok(pooled.statements.capabilities))?;
+    let Capabilities { secret_index, has_id_index, has_partitions, .. } = outbox.capabilities()?;
     match secret_index {
         SecretIndex::Unused => Ok(None),
         SecretIndex::Used => overdue(outbox, late_after),

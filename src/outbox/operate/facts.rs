@@ -27,7 +27,7 @@ pub(crate) struct Facts {
 impl Facts {
     /// Returns the facts. The questions of one [`Outbox::together`] share them. `what` names the operation in errors.
     pub(crate) fn of(outbox: &mut Outbox, what: &'static str) -> Result<Self> {
-        if let Some(facts) = &outbox.pool.facts {
+        if let Some(facts) = &outbox.facts {
             if facts.arrived.elapsed() < KEPT_MAX {
                 return Ok(facts.clone());
             }
@@ -44,7 +44,7 @@ impl Facts {
             arrived: Instant::now(),
         };
         if outbox.pool.is_sharing {
-            outbox.pool.facts = Some(facts.clone());
+            outbox.facts = Some(facts.clone());
         }
         Ok(facts)
     }

@@ -56,7 +56,7 @@ pub(crate) struct Capabilities {
     /// The maximum number of characters that `last_error` can store.
     pub(super) last_error_max: usize,
     /// True if the table allows duplicate or null ids.
-    pub(super) loose_ids: bool,
+    pub(crate) loose_ids: bool,
     /// True if the newest rows can be found without reading the whole table.
     pub(super) has_id_index: bool,
     /// True if the table is partitioned, or other tables inherit from it.
@@ -66,7 +66,7 @@ pub(crate) struct Capabilities {
     pub(super) changed_history: ChangedRows,
     /// True if the table has the indexes that `sql/scheduled.sql` needs.
     pub(super) has_due_indexes: bool,
-    pub(super) secret_index: SecretIndex,
+    pub(crate) secret_index: SecretIndex,
     pub(super) may_read_headers: bool,
     /// The largest rounding error of a time in `created_at`, such as half a second for `timestamp(0)`.
     pub(super) created_at_rounding: Duration,

@@ -9,6 +9,7 @@ use crate::config::Settings;
 use crate::error::{Error, Kind};
 use crate::event::last_error::{RESENT, RETRIED, UNCONFIRMED, was_retried};
 use crate::event::{Event, Headers};
+use crate::outbox::inspect::Announcement;
 use crate::policy::Settlement;
 use crate::testing::simulated::Chance;
 
@@ -149,6 +150,8 @@ pub(crate) struct Backend {
     pub(crate) idle_since: Option<u64>,
     /// True if the relay has dropped the session, and the server has not noticed.
     pub(crate) is_orphan: bool,
+    /// This is set if the session shows other relays that its relay works.
+    pub(crate) announcement: Option<Announcement>,
 }
 
 /// The state of the simulated PostgreSQL server: its clock, its rows and its sessions.

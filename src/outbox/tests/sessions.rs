@@ -16,6 +16,7 @@ use super::rows::{Backend, ModelDatabase, kept};
 use super::statements::ModelQueries;
 use crate::outbox::claim::steps::{Search, take};
 use crate::outbox::claim::{Batch, ClaimRequest};
+use crate::outbox::inspect::{Announcement, Conditions, Likeness, Meeting, Peer};
 use crate::outbox::settle::{LateConfirm, PendingConfirmsResult, SettleResult};
 use crate::outbox::store::ClaimResult;
 
@@ -33,6 +34,8 @@ pub(crate) struct ModelOutbox<'y> {
     wire: Wire<'y>,
     idle: Vec<ModelSession<'y>>,
     rows_fitting: usize,
+    /// Each new session makes this announcement.
+    pub(crate) announcement: Option<Announcement>,
 }
 
 struct ModelSession<'y> {
@@ -49,6 +52,18 @@ pub(crate) struct ModelClaim<'y> {
 
 fn gone(what: &str) -> Error {
     Error::new(Kind::Unavailable(Server::Database), format!("{what}: the modelled session is gone"))
+}
+
+/// Compares the facts of two relays, with the bits that the statement `meet` sets.
+fn peer(own: &Announcement, other: &Announcement) -> Peer {
+    let bits = |(place, fact)| match own.facts.get(place) {
+        Some(own) if own == fact => 1 << place,
+        _ if place == 5 => (1 << 5) + (1 << 6),
+        _ => 0,
+    };
+    let likeness = Likeness(other.facts.iter().enumerate().map(bits).sum());
+    let interval = Some(other.interval);
+    Peer { session: String::new(), likeness, same_routes: None, routes: None, interval, worked: None }
 }
 
 impl Wire<'_> {
@@ -102,7 +117,27 @@ impl Wire<'_> {
 
 impl<'y> ModelOutbox<'y> {
     pub(crate) fn new(wire: Wire<'y>) -> Self {
-        Self { wire, idle: Vec::new(), rows_fitting: usize::MAX }
+        Self { wire, idle: Vec::new(), rows_fitting: usize::MAX, announcement: None }
+    }
+
+    /// Models the statement `meet` for a relay that may not work yet. It leaves out the relays that stand by.
+    pub(crate) fn meet(&mut self, own: &Announcement, conditions: &Conditions) -> Result<Meeting> {
+        let (session, meeting) = self.with_session(|session| {
+            session.wire.round_trip(session.number, |rows| {
+                let mut meeting = Meeting::default();
+                let others = rows.backends.iter().filter(|(number, _)| **number != session.number);
+                for other in others.filter_map(|(_, backend)| backend.announcement.as_ref()) {
+                    meeting.peers.working.push(peer(own, other));
+                }
+                let is_obstacle = |peer: &Peer| conditions.obstacles.contains(&peer.likeness);
+                meeting.works = conditions.may_work && !meeting.peers.working.iter().any(is_obstacle);
+                rows.backends.get_mut(&session.number).unwrap().announcement =
+                    meeting.works.then(|| own.clone());
+                meeting
+            })
+        })?;
+        self.return_to_pool(session);
+        Ok(meeting)
     }
 
     fn open(&self) -> Result<ModelSession<'y>> {
@@ -113,7 +148,11 @@ impl<'y> ModelOutbox<'y> {
         }
         rows.last_session += 1;
         let number = rows.last_session;
-        rows.backends.insert(number, Backend { relay: self.wire.relay, idle_since: None, is_orphan: false });
+        let announcement = self.announcement.clone();
+        rows.backends.insert(
+            number,
+            Backend { relay: self.wire.relay, idle_since: None, is_orphan: false, announcement },
+        );
         Ok(ModelSession { wire: self.wire.clone(), number })
     }
 

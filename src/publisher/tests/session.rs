@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::config::Settings;
+use crate::config::url::broker::Host;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Outcome;
 use crate::event::last_error::MissingConfirm;
 use crate::message::Message;
+use crate::publisher::ConnectedNode;
 use crate::testing::simulated::{Pause, Wish};
 
 use super::broker::ModelledBroker;
@@ -70,6 +72,7 @@ pub(crate) struct Session<'y> {
     pause: &'y Pause<'y>,
     number: u64,
     state: State,
+    pub(crate) connected_to: ConnectedNode,
     /// The simulated time at which `receive` last returned nothing, and how often it has done so at that time.
     spins: (u64, u32),
 }
@@ -90,7 +93,13 @@ impl<'y> ModelledConnector<'y> {
         hub.broker.mute_connections = hub.broker.mute_connections.saturating_sub(1);
         hub.connections.insert(number, connection);
         let hub = Rc::clone(&self.hub);
-        Ok(Session { hub, pause: self.pause, number, state: State::Open, spins: (0, 0) })
+        // Each host stands for a cluster without a name, although all lead to the one model of a broker.
+        let name = config.amqp_url.expose().rsplit('@').next().unwrap();
+        let host = Host { name: name.into(), port: 5672 };
+        let cluster = format!("rabbit@{name}");
+        let connected_to =
+            ConnectedNode { node: host.clone().into(), hosts: vec![host], cluster, vhost: "/".into() };
+        Ok(Session { hub, pause: self.pause, number, state: State::Open, connected_to, spins: (0, 0) })
     }
 }
 

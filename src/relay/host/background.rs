@@ -14,6 +14,7 @@ use super::progress::{Shared, Status};
 use super::thread::Thread;
 use crate::policy::Settlement;
 use crate::publisher;
+use crate::relay::poll::OnRefusal;
 use crate::relay::{Contact, Happening, Relay};
 
 /// Dropping a handle waits at most this long for the relay's thread, or for `grace` if that is shorter.
@@ -90,7 +91,7 @@ fn work(mut relay: Relay, shared: &Arc<Shared>) {
         }
         _ => {}
     });
-    relay.run_reporting(&shared.stop, |relay, tick| shared.record(relay, tick));
+    relay.poll(&shared.stop, OnRefusal::Wait, &|engine, mover, tick| shared.record(engine, mover, tick));
     relay.close();
 }
 

@@ -9,7 +9,9 @@ use crate::diagnosis::split::Obstacle;
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind};
 use crate::event::Tally;
-use crate::relay::{Relay, Stop, Tick, Trouble, subject};
+use crate::relay::engine::Engine;
+use crate::relay::{Stop, Tick, Trouble, subject};
+use crate::source::Mover;
 
 /// The status of a background relay, for use in a health check.
 #[derive(Debug, Clone, Default)]
@@ -67,11 +69,11 @@ impl Shared {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn record(&self, relay: &Relay, tick: &Tick) {
-        let findings = |about| relay.engine.report.findings(about).iter();
+    pub(super) fn record(&self, engine: &Engine, mover: &Mover, tick: &Tick) {
+        let findings = |about| engine.report.findings(about).iter();
         let source_error = findings(subject::SOURCES).find_map(Finding::to_error);
         let paused = findings(subject::ROUTES).chain(findings(subject::DESTINATIONS)).next();
-        let other_broker = relay.engine.admission.obstacle().map(Obstacle::error);
+        let other_broker = engine.admission.obstacle().map(Obstacle::error);
 
         let mut progress = self.progress();
         progress.status.total += tick.tally;
@@ -80,7 +82,7 @@ impl Shared {
         progress.ticked_at = Some(Instant::now());
         // A source whose rows are hidden by row security has an error, although it seems to have no pending row.
         if source_error.is_none() && tick.trouble.is_none() {
-            progress.moved_all_before = relay.sources.mover.moved_all_before();
+            progress.moved_all_before = mover.moved_all_before();
         }
         let pause_error = paused.map(|finding| Error::new(Kind::Unpublished, finding.to_string()));
         progress.obstacle = other_broker.or(source_error).or(pause_error);

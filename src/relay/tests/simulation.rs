@@ -10,8 +10,8 @@
 //! A run has two halves. Faults strike in the first, and `checks.rs` sees that nothing is lost or reordered. In the
 //! second the faults stay as they are, and `recovery.rs` sees that the sendable events leave in time.
 //! `incidents.rs` plays the shapes that are too large or too long for such a run. `steady.rs` checks the events that
-//! busy writers go on committing after the faults. `stages.rs` plays stage 1 beside a relay, and
-//! `moving.rs` a relay with a source.
+//! busy writers go on committing after the faults. `stages.rs` plays stage 1 beside a relay,
+//! `moving.rs` a relay with a source, and `admission.rs` a relay that stands by.
 //!
 //! Each of these defects, if put into the relay, is found within a few hundred simulated runs: settling before the
 //! confirm, ignoring returned messages, applying a multiple ack to all messages, skipping an event of a key, sending a
@@ -22,6 +22,7 @@
 //! seeds. `SIM_RECORD=FOLDER` writes the messages that the broker received to one file per seed. A refactoring must
 //! leave those files unchanged.
 
+mod admission;
 mod checks;
 mod faults;
 mod incidents;

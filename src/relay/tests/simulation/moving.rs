@@ -73,7 +73,7 @@ impl ModelSource {
     }
 }
 
-impl<E> RunningMove<E> for (&ModelSource, &Pause<'_>) {
+impl<'y> RunningMove<ModelEngine<'y>> for (&ModelSource, &Pause<'_>) {
     type End = ();
 
     fn wait(&mut self, until: Instant) -> Option<()> {
@@ -87,12 +87,13 @@ impl<E> RunningMove<E> for (&ModelSource, &Pause<'_>) {
         source.running.take();
     }
 
-    fn open_second_session(&self, _: &mut E, _: &Stop) -> bool {
+    fn open_second_session(&self, _: &mut ModelEngine<'y>, _: &Stop) -> bool {
         let (source, _) = *self;
         source.has_second_session
     }
 
-    fn finish(self, (): (), _: &mut E) -> Result<()> {
+    fn finish(self, (): (), engine: &mut ModelEngine<'y>) -> Result<()> {
+        engine.limits.moved_until = Some(clock::now());
         Ok(())
     }
 }

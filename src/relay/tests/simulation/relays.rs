@@ -14,21 +14,22 @@ use crate::error::Result;
 use crate::event::Outcome;
 use crate::event::last_error::MissingConfirm;
 use crate::outbox::claim::{ClaimRequest, Lease};
-use crate::outbox::inspect::Peers;
+use crate::outbox::inspect::{Announcement, Conditions, Meeting, Peers};
 use crate::outbox::settle::{LateConfirm, PendingConfirmsResult, SettleResult};
 use crate::outbox::store::{ClaimResult, Store};
 use crate::outbox::tests::rows::ModelDatabase;
 use crate::outbox::tests::sessions::{ModelClaim, ModelClaiming, ModelOutbox, ModelSettling, Wire};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{BrokerHub, ModelledConnector, Session};
-use crate::publisher::{Job, JobId, JobResult, NodeOrder, State};
+use crate::publisher::{ConnectedNode, Job, JobId, JobResult, NodeOrder, State};
 use crate::relay::broker::{Connection, Connector};
 use crate::relay::concurrency::DrainMode;
 use crate::relay::engine::Engine;
 use crate::relay::host::requests::{Request, Requests};
 use crate::relay::host::stage1;
+use crate::relay::poll::{Environment, Nudges, OnRefusal, Poll};
 use crate::relay::walk::Walk;
-use crate::relay::{IDLE_WAKE_UP, Stop};
+use crate::relay::{Stop, Tick};
 use crate::testing::simulated::{Pause, Wish};
 
 use super::moving::ModelSource;
@@ -96,31 +97,38 @@ fn serve(engine: &mut ModelEngine<'_>, inbox: Receiver<Request>, stop: &Stop, pa
     }
 }
 
-/// Polls in a loop like `Relay::run`, but without logging or purging.
-fn run(engine: &mut ModelEngine<'_>, source: Option<&ModelSource>, stop: &Stop, pause: &Pause<'_>) {
-    let mut walk = Walk::new();
-    let mut next_poll = clock::now();
-    while !stop.requested() {
-        let tick = match source {
-            Some(source) if !walk.is_between_polls() => source.tick(engine, &mut walk, stop, pause),
-            _ => engine.tick(&mut walk, DrainMode::Poll, stop),
-        };
-        let next = engine.next_tick(&walk, &tick, None, &mut next_poll);
-        let deferred = walk.deferred_until().filter(|at| *at < next && tick.trouble.is_none());
-        let until = deferred.unwrap_or(next);
-        while !(engine.maintain_broker()
-            || engine.watch_probes()
-            || stop.requested()
-            || stop.nudged()
-            || clock::now() >= until)
-        {
-            pause(Wish::Time(IDLE_WAKE_UP.min(until - clock::now())));
+/// Polls as `Relay::run` does.
+fn run<'y>(engine: &mut ModelEngine<'y>, source: Option<&ModelSource>, stop: &Stop, pause: &Pause<'_>) {
+    let environment = ModelEnvironment { source, pause };
+    Poll { engine, walk: &mut Walk::new(), environment, stop }.run(OnRefusal::Wait);
+}
+
+/// The environment of a simulated poll. It has no chores.
+struct ModelEnvironment<'a> {
+    source: Option<&'a ModelSource>,
+    pause: &'a Pause<'a>,
+}
+
+impl<'y> Environment<ModelOutbox<'y>, ModelledConnector<'y>> for ModelEnvironment<'_> {
+    fn tick(&mut self, engine: &mut ModelEngine<'y>, walk: &mut Walk, stop: &Stop) -> Tick {
+        match self.source {
+            Some(source) if !walk.is_between_polls() => source.tick(engine, walk, stop, self.pause),
+            _ => engine.tick(walk, DrainMode::Poll, stop),
         }
-        let is_woken = stop.nudged() && stop.wait_for_nudge(Instant::now());
-        if is_woken {
-            walk.nudged();
+    }
+
+    fn rehearse(&mut self, _: &mut ModelEngine<'y>, _: &Stop) -> Result<()> {
+        Ok(())
+    }
+
+    fn after_tick(&mut self, _: &mut ModelEngine<'y>, _: &mut Walk, _: &mut Tick, _: Instant, _: &Stop) {}
+
+    fn wait(&self, stop: &Stop, until: Instant, nudges: Nudges) -> bool {
+        let is_nudged = || nudges == Nudges::EndTheWait && stop.nudged();
+        if !stop.requested() && !is_nudged() && clock::now() < until {
+            (self.pause)(Wish::Time(until - clock::now()));
         }
-        walk.set_between_polls(deferred.is_some() && !is_woken && clock::now() < next);
+        is_nudged() && stop.wait_for_nudge(Instant::now())
     }
 }
 
@@ -171,6 +179,19 @@ impl<'y> Store for ModelOutbox<'y> {
         Some(self.settle_late(&due))
     }
 
+    fn meet_peers(
+        &mut self,
+        own: Announcement,
+        conditions: Conditions,
+        _: &dyn Fn() -> bool,
+    ) -> Option<Result<Meeting>> {
+        Some(self.meet(&own, &conditions))
+    }
+
+    fn announce(&mut self, own: Announcement) {
+        self.announcement = Some(own);
+    }
+
     fn take_peers(&mut self) -> Option<Peers> {
         None
     }
@@ -219,5 +240,9 @@ impl Connection for Session<'_> {
 
     fn is_probing(&self, job: JobId) -> bool {
         Self::is_probing(self, job)
+    }
+
+    fn node(&self) -> Option<&ConnectedNode> {
+        Some(&self.connected_to)
     }
 }

@@ -12,46 +12,90 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded, select};
 use log::Level;
 
+use super::{Chore, Round};
 use crate::config::Settings;
-use crate::error::Result;
+use crate::error::{Result, Server};
 use crate::event::Tally;
 use crate::outbox::Outbox;
-use crate::outbox::operate::erase::{Cue, Cues, erase, secret_index};
+use crate::outbox::operate::erase::erase;
 use crate::outbox::sql::SecretIndex;
+use crate::relay::report::Reporter;
 use crate::relay::report::line::LogLine;
+use crate::relay::{Happening, Tick};
 use crate::shell;
 
 /// The pause between two passes of the thread is the poll interval, within these limits. Each pass logs in.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// Runs the passes, and remembers whether the last one failed.
-#[derive(Default)]
-pub(crate) struct Eraser {
-    has_failed: bool,
+/// A reason to look for events to erase.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::relay) enum Cue {
+    /// A claim has met a secret event, or a session has found that the table has had some.
+    Secrets,
+    /// The broker is down, so the relay may have opened no session that could tell.
+    NoSession,
+}
+
+/// Runs the passes. Its clones share the cue and the count.
+#[derive(Clone)]
+pub(in crate::relay) struct Eraser {
+    /// At most one cue waits in this channel.
+    cues: (Sender<Cue>, Receiver<Cue>),
     /// The number of events that the passes have marked as EXPIRED, and that the relay has not counted yet.
     expired: Arc<AtomicU64>,
+    has_failed: bool,
+}
+
+/// The thread of a polling relay. It ends after its current batch once this is dropped.
+pub(super) struct EraserThread {
+    eraser: Eraser,
+    _running: Sender<()>,
+}
+
+impl Chore for EraserThread {
+    fn can_run(&self, round: &Round<'_>) -> bool {
+        round.tick.has_trouble_at(Server::Broker) && !round.engine.admission.is_working()
+    }
+
+    fn run(&mut self, _: &mut Round<'_>) -> Result<()> {
+        self.eraser.cue(Cue::NoSession);
+        Ok(())
+    }
+
+    fn pause(&self, _: &Settings) -> Duration {
+        Duration::ZERO
+    }
 }
 
 impl Eraser {
-    /// Starts the thread of a polling relay. The thread ends after its current batch once the result is dropped.
-    pub(crate) fn start(&self, settings: &Settings, outbox: &Outbox) -> Sender<()> {
-        let (running, ended) = bounded(0);
-        let (settings, cues) = (settings.clone(), outbox.pool.cues.clone());
-        let mut eraser = Self { has_failed: false, expired: Arc::clone(&self.expired) };
-        let work = move || eraser.run(&settings, &cues, &ended);
-        if let Err(error) = thread::Builder::new().name("outboxd-erase".into()).spawn(work) {
-            log::error!("cannot erase secret events: starting a thread failed: {error}");
-        }
-        running
+    pub(in crate::relay) fn new() -> Self {
+        Self { cues: bounded(1), expired: Arc::default(), has_failed: false }
     }
 
-    fn run(&mut self, settings: &Settings, cues: &Cues, ended: &Receiver<()>) {
+    pub(in crate::relay) fn cue(&self, cue: Cue) {
+        let (sender, _) = &self.cues;
+        let _ = sender.try_send(cue);
+    }
+
+    pub(super) fn start(&self, settings: &Settings) -> EraserThread {
+        let (running, ended) = bounded(0);
+        let (mut eraser, outbox) = (self.clone(), Outbox::with(settings));
+        if let Err(error) =
+            thread::Builder::new().name("outboxd-erase".into()).spawn(move || eraser.run(outbox, &ended))
+        {
+            log::error!("cannot erase secret events: starting a thread failed: {error}");
+        }
+        EraserThread { eraser: self.clone(), _running: running }
+    }
+
+    fn run(&mut self, mut outbox: Outbox, ended: &Receiver<()>) {
         let has_ended = || ended.try_recv() == Err(TryRecvError::Disconnected);
-        let mut outbox = Outbox::with(settings);
+        let pause = outbox.config.interval.clamp(PAUSE_MIN, PAUSE_MAX);
         loop {
+            let (_, cues) = &self.cues;
             let cue = select! {
-                recv(cues.receiver) -> cue => cue.ok(),
+                recv(cues) -> cue => cue.ok(),
                 recv(ended) -> _ => None,
             };
             let Some(cue) = cue else { return };
@@ -61,24 +105,23 @@ impl Eraser {
             outbox.close_sessions();
             // The next secret event may be finished by another process, while this relay sleeps.
             if result != Ok(None) {
-                cues.give(Cue::Secrets);
+                self.cue(Cue::Secrets);
             }
             self.record(result);
-            if ended.recv_timeout(settings.interval.clamp(PAUSE_MIN, PAUSE_MAX))
-                != Err(RecvTimeoutError::Timeout)
-            {
+            if ended.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
                 return;
             }
         }
     }
 
     /// Runs one pass on the relay's own sessions, if there is a cue. `is_cancelled` ends the wait and the pass.
-    pub(crate) fn erase_now(
+    pub(in crate::relay) fn erase_now(
         &mut self,
         outbox: &mut Outbox,
         is_cancelled: impl Fn() -> bool + Clone + Send + 'static,
     ) {
-        let Ok(cue) = outbox.pool.cues.receiver.try_recv() else { return };
+        let (_, cues) = &self.cues;
+        let Ok(cue) = cues.try_recv() else { return };
         let is_abandoned = is_cancelled.clone();
         let expired = Arc::clone(&self.expired);
         if let Some(result) =
@@ -88,10 +131,14 @@ impl Eraser {
         }
     }
 
-    /// Returns the tally of the events that the passes have marked as EXPIRED since the last call, if there are any.
-    pub(crate) fn take_expired(&self) -> Option<Tally> {
+    /// Adds the events that the passes have marked as EXPIRED to the tick and the metrics, as a claim would.
+    pub(in crate::relay) fn count_expired(&self, tick: &mut Tick, report: &mut Reporter) {
         let expired = self.expired.swap(0, Ordering::Relaxed);
-        (expired > 0).then(|| Tally { claimed: expired, expired, ..Tally::default() })
+        if expired > 0 {
+            let tally = Tally { claimed: expired, expired, ..Tally::default() };
+            report.emit(Happening::Settled { tally: &tally, took: Duration::ZERO });
+            tick.tally += tally;
+        }
     }
 
     /// Logs the result of a pass. Of several failures in a row, only the first is logged.
@@ -119,7 +166,9 @@ fn pass(
     expired: &AtomicU64,
     is_cancelled: impl Fn() -> bool,
 ) -> Result<Option<u64>> {
-    if cue == Cue::NoSession && secret_index(outbox) != Ok(SecretIndex::Used) {
+    if cue == Cue::NoSession
+        && !outbox.capabilities().is_ok_and(|table| table.secret_index == SecretIndex::Used)
+    {
         return Ok(None);
     }
     let list = shell::outboxd("list --status expired --newest", outbox.table()).to_string();
