@@ -1,11 +1,10 @@
 -- These statements look for forgotten events in copies of the outbox. A copy is an outbox of the same name in another
 -- schema, as a migration leaves it that has run for each tenant. There may be thousands.
 
--- name: surroundings
--- Returns whether the server is a standby, and whether there is any copy. Both facts share a statement, so that a database
--- without copies pays no round trip for them.
+-- name: has_copies
+-- Returns whether there is any copy.
 -- Reads the catalog only.
-select pg_is_in_recovery() as is_standby, exists (select from pg_class where {is_other_outbox}) as has_copies
+select exists (select from pg_class where {is_other_outbox})
 
 -- name: suspects
 -- Lists the copies that may hold forgotten events. A copy that the role can read is listed unless it has no page.

@@ -1,11 +1,13 @@
-//! Decides what is urgent: the problems with the events and the sources that need a person now. `outboxd alerts`,
-//! `status`, `check` and the status page all show these findings. This file does no I/O.
+//! Decides what is urgent: the problems with the outbox, its sources and its relays that need a person now. `outboxd
+//! alerts`, `status`, `check` and the status page all show these findings. This file does no I/O.
 //!
 //! People switch off an alarm that is often wrong. So a state that passes by itself, such as a first back-off, raises
 //! no alert. The findings are errors, and their items are listed in the man page of `outboxd alerts`.
 
 use std::time::Duration;
 
+use super::observation::Observation;
+use super::{secrets, split};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::item;
@@ -13,7 +15,7 @@ use crate::error::remedy::{Remedy, ShellCommand};
 use crate::outbox::operate::alert_facts::{AlertFacts, Strays};
 use crate::outbox::operate::backlog::Wait;
 use crate::shell;
-use crate::source::Survey;
+use crate::source::{Survey, grouped};
 use crate::text::{self, at_least, counted};
 
 /// An event may wait this long, and for two polls. `packaging/alerts.yml` has the same limit.
@@ -26,6 +28,7 @@ pub(crate) const DEAD: &str = "dead";
 pub(crate) const DUE: &str = "due";
 pub(crate) const HELD_BACK: &str = "held_back";
 pub(crate) const REFUSED: &str = "refused";
+pub(crate) const ROW_SECURITY: &str = "row_security";
 const SOURCE_LATE: &str = "source_late";
 
 /// The arguments of the command that ends the back-off of refused events.
@@ -45,25 +48,41 @@ pub(crate) fn usually_late_after(settings: &Settings) -> Duration {
     late_after(WAIT_MAX, settings.interval)
 }
 
-/// Returns the alerts about the outbox's events.
-pub(crate) fn of_events(facts: &AlertFacts, late_after: Duration, settings: &Settings) -> Vec<Finding> {
+/// Returns the alerts that follow from an observation.
+pub(crate) fn of(seen: &Observation, settings: &Settings) -> Vec<Finding> {
+    let Observation { events, late_after, .. } = seen;
     let table = &settings.database.table;
-    let late = |wait: Option<Wait>| wait.filter(|wait| wait.time > late_after);
-    let alerts = [
-        late(facts.due).map(|wait| due(wait, table)),
-        late(facts.refused).map(|wait| refused(wait, table)),
-        dead(facts, table),
-        late(facts.held_back).map(|wait| held_back(wait, table)),
-        expired(facts, settings),
-        without_status(facts, table),
-        future(facts, table),
+    let with_check = |finding: &Finding| pointing_to_check(finding.item, finding.clone(), table);
+    let late = |wait: Option<Wait>| wait.filter(|wait| wait.time > *late_after);
+    let unerased = seen.unerased.as_ref().map(|unerased| secrets::finding(unerased, *late_after, table));
+    let single = [
+        seen.is_standby.then(|| with_check(&standby())),
+        seen.read_only_scope.as_deref().map(|scope| with_check(&read_only(scope))),
+        // No relay with this role would ever send the hidden events.
+        events.hidden.clone().map(|finding| pointing_to_check(ROW_SECURITY, finding, table)),
+        late(events.due).map(|wait| due(wait, table)),
+        late(events.refused).map(|wait| refused(wait, table)),
+        dead(events, table),
+        late(events.held_back).map(|wait| held_back(wait, table)),
+        expired(events, settings),
+        without_status(events, table),
+        future(events, table),
+        // The role that watches need not be the relay's, so its own privileges raise no alert.
+        unerased.filter(Finding::is_error),
     ];
-    alerts.into_iter().flatten().collect()
-}
 
-/// Returns an alert if row security may hide events, because no relay with this role would ever send them.
-pub(crate) fn of_hidden_rows(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
-    facts.hidden.clone().map(|finding| pointing_to_check("row_security", finding, table))
+    let mut alerts = Vec::from_iter(single.into_iter().flatten());
+    alerts.extend(seen.of_table.iter().map(with_check));
+    for survey in seen.sources.iter().flatten() {
+        alerts.extend(of_source(&grouped(&survey.findings), table));
+        alerts.extend(of_late_rows(survey, *late_after, table));
+    }
+    alerts.extend(seen.other_outbox.clone());
+    alerts.extend(split::alerts(seen.broker.as_ref(), &seen.peers, *late_after).iter().map(with_check));
+    if seen.has_outage || seen.is_standby {
+        blame_the_outage(&mut alerts, table);
+    }
+    alerts
 }
 
 /// Returns an alert for each of a source's `findings`, which are its outages and stuck rows.
@@ -72,7 +91,7 @@ pub(crate) fn of_source(findings: &[Finding], table: &TableName) -> Vec<Finding>
 }
 
 /// Returns an alert if rows of a source have been pending for too long.
-pub(crate) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableName) -> Option<Finding> {
+pub(super) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableName) -> Option<Finding> {
     if survey.late? == 0 {
         return None;
     }
@@ -84,6 +103,11 @@ pub(crate) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableN
         shell::outboxd("status", table),
     );
     Some(alert(SOURCE_LATE, text, remedy))
+}
+
+fn standby() -> Finding {
+    let text = "the database is a standby, so no event can be marked as published";
+    Finding::warning("database", text, "connect to the primary")
 }
 
 /// Returns the warning that all of a `database` or `server` is read-only by default. `scope` is one of those two words.
@@ -106,8 +130,8 @@ pub(super) fn switched_off(settings: &Settings) -> Option<Finding> {
     Some(Finding::ok("alerts", text))
 }
 
-/// Replaces the advice of the alerts that suspect the relay. Call it if a server is not usable.
-pub(crate) fn blame_the_outage(alerts: &mut [Finding], table: &TableName) {
+/// Replaces the advice of the alerts that suspect the relay.
+fn blame_the_outage(alerts: &mut [Finding], table: &TableName) {
     let remedy = Remedy::step(
         "a server is not usable, which also stops a relay with the same settings; see:",
         shell::outboxd("check", table),
@@ -235,7 +259,9 @@ mod tests {
     use super::*;
 
     fn items(facts: &AlertFacts, settings: &Settings) -> Vec<&'static str> {
-        let alerts = of_events(facts, usually_late_after(settings), settings);
+        let late_after = usually_late_after(settings);
+        let alerts =
+            of(&Observation { late_after, events: facts.clone(), ..Observation::default() }, settings);
         alerts.iter().map(|alert| alert.item).collect()
     }
 

@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::outbox::Outbox;
-use crate::outbox::copies::{SuspectCopy, have_late_events, suspect_copies};
+use crate::outbox::copies::{SuspectCopy, has_copies, have_late_events, suspect_copies};
 use crate::{shell, source, text};
 
 const ITEM: &str = "other_outbox";
@@ -21,7 +21,8 @@ const IF_INTENDED: &str = "if the other outboxes have their own relays, or are n
     schema in the setting table";
 
 /// Returns the alert, if there is a reason for it. A user who has named a schema in `table` gets none.
-pub(super) fn alert(outbox: &mut Outbox, settings: &Settings, late_after: Duration) -> Option<Finding> {
+pub(super) fn alert(outbox: &mut Outbox, late_after: Duration) -> Option<Finding> {
+    let settings = &*outbox.config.clone();
     let table = &settings.database.table;
     if table.schema.is_some() || settings.ignores_alert(ITEM) {
         return None;
@@ -33,6 +34,9 @@ pub(super) fn alert(outbox: &mut Outbox, settings: &Settings, late_after: Durati
 }
 
 fn look(outbox: &mut Outbox, settings: &Settings, late_after: Duration) -> Result<Option<Finding>> {
+    if !has_copies(outbox)? {
+        return Ok(None);
+    }
     let sources = schemas_of_sources(outbox, settings)?;
     let mut readable = Vec::new();
     let mut untouched = Vec::new();

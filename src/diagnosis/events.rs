@@ -1,19 +1,16 @@
 //! Checks the events in the table: whether any need an operator's attention, and whether a relay is sending the due
 //! ones.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::alerts::{self, OTHER_CAUSES, RETRY_FAILED, refused_since};
-use super::split::OtherRoutes;
+use super::observation::{Depth, Observation};
+use super::{database, peers, secrets};
 use crate::config::{Secret, Settings, TableName};
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Remedy, ShellCommand};
-use crate::outbox::inspect::{self, Peers};
-use crate::outbox::operate::alert_facts::AlertFacts;
-use crate::outbox::operate::alert_facts::dated_in_future;
-use crate::outbox::operate::alert_facts::without_status;
+use crate::outbox::inspect::Peers;
 use crate::outbox::operate::backlog::{backoff_end, has_finished_before, sample_backlog};
 use crate::outbox::operate::refusals::Refusals;
 use crate::outbox::{Backlog, BlockedKeys, Outbox};
@@ -23,43 +20,49 @@ use crate::text::{self, at_least, counted};
 
 const ITEM: &str = "events";
 
-/// `check` looks for rows with an unknown status or a wrong date among this many of the newest.
-const STRAYS_ROWS: i64 = 100_000;
-
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Returns the findings of `check` about the events. None is an error, because none keeps a relay from sending.
-/// `could_send` is true if the other checks found nothing that would stop a relay. `peers` must have been
-/// compared with the routes of `settings`.
+/// Returns the findings of `check` about the events. Only a secret that is not erased is an error, because none of them
+/// keeps a relay from sending. `could_send` is true if the other checks found nothing that would stop a relay. `peers`
+/// must have been compared with the routes of `settings`.
 pub(super) fn check(
     outbox: &mut Outbox,
     settings: &Settings,
     peers: &Peers,
     could_send: bool,
 ) -> Vec<Finding> {
-    compare_with(outbox, peers);
-    let failed = |error| vec![super::database::failed(ITEM, &error)];
-    let findings = of_backlog(outbox, settings, could_send).unwrap_or_else(failed);
+    peers::doubt_max_failures(outbox, peers);
+    let mut seen = Observation { late_after: alerts::usually_late_after(settings), ..Observation::default() };
+    let failed = |error| vec![database::failed(ITEM, &error)];
+    let of_backlog = of_backlog(outbox, settings, &mut seen, could_send).unwrap_or_else(failed);
     let as_warning = |finding: Finding| match finding.state {
         State::Ok => finding,
         _ => Finding { item: ITEM, state: State::Warning, ..finding },
     };
-    findings.into_iter().map(as_warning).chain(outlived_retention(outbox, settings)).collect()
+
+    let mut findings = Vec::from_iter(of_backlog.into_iter().map(as_warning));
+    findings.extend(outlived_retention(outbox, settings));
+    let table = &settings.database.table;
+    findings.extend(seen.unerased.map(|unerased| secrets::finding(&unerased, seen.late_after, table)));
+    findings
 }
 
-fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Result<Vec<Finding>> {
+fn of_backlog(
+    outbox: &mut Outbox,
+    settings: &Settings,
+    seen: &mut Observation,
+    could_send: bool,
+) -> Result<Vec<Finding>> {
     let table = &settings.database.table;
     let backlog = sample_backlog(outbox)?;
     let keys = outbox.blocked_keys()?;
-    // `check` runs seldom, so it can afford an exact count and a longer search.
-    let facts = AlertFacts {
-        dead: outbox.unfinished()?.dead,
-        more_dead: false,
-        future: dated_in_future(outbox, STRAYS_ROWS)?,
-        without_status: without_status(outbox, STRAYS_ROWS)?,
-        ..AlertFacts::read_with_history(outbox)?.corrected_by(&backlog)
-    };
-    let alerts = alerts::of_events(&facts, alerts::usually_late_after(settings), settings);
+    seen.counts = Some(outbox.unfinished()?);
+    seen.backlog = Some(backlog.clone());
+    seen.complete(outbox, Depth::CHECK)?;
+
+    let mut alerts = alerts::of(seen, settings);
+    // `check` reports these two apart from the backlog.
+    alerts.retain(|alert| ![alerts::ROW_SECURITY, secrets::ITEM].contains(&alert.item));
     let (overdue, mut findings): (Vec<_>, Vec<_>) =
         alerts.into_iter().partition(|alert| alert.item == alerts::DUE);
 
@@ -81,24 +84,6 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
         findings.extend(overdue.into_iter().next().or_else(|| unattended(&backlog, settings)));
     }
     Ok(findings)
-}
-
-/// Compares a command's routes with those of the running relays. Call it before the command judges any event.
-///
-/// If the command lacks the relay's configuration, `outbox` stops applying `max_failures`. The relay makes an event
-/// DEAD at its own limit, so a FAILED event above the default limit is only waiting for its next attempt.
-pub(crate) fn compare_with_relays(outbox: &mut Outbox) -> Result<Option<OtherRoutes>> {
-    let peers = inspect::peers(outbox, OtherRoutes::facts(&outbox.config.routing))?;
-    Ok(compare_with(outbox, &peers))
-}
-
-/// Works like [`compare_with_relays`], for `peers` that were compared with the command's routes.
-pub(crate) fn compare_with(outbox: &mut Outbox, peers: &Peers) -> Option<OtherRoutes> {
-    let other_routes = OtherRoutes::of(&outbox.config.routing, peers);
-    if other_routes.as_ref().is_some_and(|other| other.are_unknown) {
-        Arc::make_mut(&mut outbox.config).max_failures = u32::MAX;
-    }
-    other_routes
 }
 
 /// Returns a warning if finished events are much older than the retention. A purge that runs each night causes none.

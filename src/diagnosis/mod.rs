@@ -1,8 +1,8 @@
 //! Diagnoses the configuration, the servers, the table and its events, and reports the results as [`Finding`]s.
 //!
 //! The modules `outbox` and `publisher` query the servers, and this module interprets the answers. `check` prints all
-//! findings. `status`, the log, `/readyz` and the status page each show the findings for which they have the data.
-//! `alerts.rs` decides which problems are urgent. This module changes no event and no table.
+//! findings. `observation.rs` reads the facts that `check`, `alerts`, `status` and the status page share, and
+//! `alerts.rs` decides which of them are urgent. This module changes no event and no table.
 
 pub(crate) mod alerts;
 pub(crate) mod broker;
@@ -11,6 +11,8 @@ mod database;
 pub(crate) mod durability;
 pub(crate) mod events;
 mod listen;
+mod observation;
+pub(crate) mod peers;
 mod queues;
 mod routing;
 mod secrets;
@@ -27,9 +29,10 @@ use crate::error::item;
 use crate::outbox::inspect::{Inspector, Peers};
 use split::OtherRoutes;
 
+pub(crate) use observation::{Depth, Observation};
 pub(crate) use routing::{Routed, Seen};
 pub(crate) use server_state::ServerState;
-pub(crate) use verdict::{Alert, Verdict, relay_alerts, relays};
+pub(crate) use verdict::{Alert, Verdict};
 
 /// The settings to check. Each `has_` field is true if that part of the settings is valid, so that the valid parts can
 /// be checked even if another part is not.
@@ -136,10 +139,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
     if kinds.is_some() {
         // The warning that no relay seems to run is left out if an error already explains why events wait.
         let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);
-        let outbox = inspector.outbox();
-        findings.extend(events::check(outbox, settings, &peers, could_send));
-        let unerased = secrets::unerased(outbox, alerts::usually_late_after(settings), true);
-        findings.extend(unerased.unwrap_or_else(|error| Some(database::unchecked(secrets::ITEM, &error))));
+        findings.extend(events::check(inspector.outbox(), settings, &peers, could_send));
     }
     Report { findings, routes }
 }

@@ -1,26 +1,18 @@
-//! Judges whether secret events are erased as they should be, for `outboxd alerts` and `outboxd check`.
+//! Judges whether secret events are erased as they should be. This file does no I/O.
 
 use std::time::Duration;
 
-use crate::error::Result;
+use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
-use crate::outbox::Outbox;
-use crate::outbox::operate::erase;
 use crate::outbox::operate::erase::{Unerased, build_index, grant};
 use crate::text::{self, quote_identifier};
 
 pub(super) const ITEM: &str = "unerased";
 
 /// Returns an error finding if a secret event keeps its payload, or a warning if it would with this role as the
-/// relay's. See [`erase::unerased`] for the parameters.
-pub(super) fn unerased(
-    outbox: &mut Outbox,
-    late_after: Duration,
-    reads_partitions: bool,
-) -> Result<Option<Finding>> {
-    let Some(unerased) = erase::unerased(outbox, late_after, reads_partitions)? else { return Ok(None) };
-    let table = outbox.table();
+/// relay's.
+pub(super) fn finding(unerased: &Unerased, late_after: Duration, table: &TableName) -> Finding {
     let is_certain = !matches!(unerased, Unerased::NoGrant { .. });
     let (text, remedy) = match unerased {
         Unerased::NoIndex { row } => (
@@ -29,7 +21,7 @@ pub(super) fn unerased(
         ),
         Unerased::NoGrant { row, role } => (
             format!("the secret event in row {row} was published, and role {role} may not erase it"),
-            Remedy::step("if the relay logs in as this role, run:", grant(table, &quote_identifier(&role))),
+            Remedy::step("if the relay logs in as this role, run:", grant(table, &quote_identifier(role))),
         ),
         Unerased::Late { row } => (
             format!(
@@ -43,5 +35,5 @@ pub(super) fn unerased(
             ),
         ),
     };
-    Ok(Some(Finding::warning(ITEM, text, remedy).fatal_if(is_certain)))
+    Finding::warning(ITEM, text, remedy).fatal_if(is_certain)
 }

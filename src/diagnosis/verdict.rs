@@ -1,21 +1,15 @@
 //! Checks both servers, the table, its relays, the sources and the named queues once, for `outboxd alerts`.
-//! `alerts.rs`, `copies.rs`, `split.rs` and `queues.rs` judge what it finds.
+//! `alerts.rs` and `queues.rs` judge what it finds.
 
 use std::time::Duration;
 
-use super::split::OtherRoutes;
-use super::{ServerState, alerts, copies, queues, secrets, sources, split};
-use crate::config::{Settings, TableName};
+use super::observation::{Depth, Observation};
+use super::{ServerState, alerts, peers, queues};
+use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server};
 use crate::outbox::Outbox;
-use crate::outbox::copies::surroundings;
-use crate::outbox::inspect::{self, Peers};
-use crate::outbox::operate::alert_facts::AlertFacts;
-use crate::outbox::read_only::read_only_scope;
-use crate::outbox::table::{order, protect};
 use crate::publisher::{CLOSE_MAX, ConnectedNode, Session, State};
-use crate::source::{Counting, grouped};
 
 /// The broker gets this many probes before it counts as not answering, because one slow confirm shows no failure.
 const PROBES_MAX: usize = 5;
@@ -40,17 +34,15 @@ impl Verdict {
         let late_after = alerts::late_after(wait_max, settings.interval);
         let mut findings = Vec::new();
         let mut queue_alerts = Vec::new();
-        let mut outbox = Outbox::with(settings);
-        let mut database =
-            outbox.together(|outbox| check_database(outbox, settings, late_after, &mut findings));
         let broker = check_broker(settings, &mut findings, &mut queue_alerts);
-        if database.is_ok() {
-            let connected_to = broker.as_ref().ok();
-            match relays(&mut outbox, connected_to) {
-                Ok(peers) => findings.extend(relay_alerts(&peers, connected_to, late_after, table)),
-                Err(error) => database = Err(error),
-            }
-        }
+        let mut seen = Observation { late_after, broker: broker.clone().ok(), ..Observation::default() };
+        let database = Outbox::with(settings).together(|outbox| {
+            seen.peers = peers::read(outbox, seen.broker.as_ref())?;
+            seen.complete(outbox, Depth::ALERTS)
+        });
+        let is_blocked = !findings.is_empty();
+        seen.has_outage = is_blocked || broker.is_err() || database.is_err();
+        findings.extend(alerts::of(&seen, settings));
 
         let mut failures = Vec::new();
         for (server, error) in [("broker", broker.err()), ("database", database.err())] {
@@ -59,76 +51,12 @@ impl Verdict {
             findings.insert(0, alerts::pointing_to_check(server, finding, table));
             failures.insert(0, error);
         }
-        if findings.iter().any(|alert| ["broker", "database"].contains(&alert.item)) {
-            alerts::blame_the_outage(&mut findings, table);
-        }
 
         let mut alerts: Vec<_> = findings.into_iter().map(|finding| Alert { finding, queue: None }).collect();
         alerts.extend(queue_alerts);
         alerts.retain(|alert| !settings.ignores_alert(alert.finding.item));
         Self { alerts, failures }
     }
-}
-
-/// Returns the relays of the table, compared with this command's routes and broker. `connected_to` is `None` if the
-/// broker cannot be used.
-pub(crate) fn relays(outbox: &mut Outbox, connected_to: Option<&ConnectedNode>) -> Result<Peers> {
-    let routing = &outbox.config.routing;
-    let facts = match connected_to {
-        Some(node) => split::facts(node, "alerts", Some(&split::routes_fact(routing))),
-        None => OtherRoutes::facts(routing),
-    };
-    inspect::peers(outbox, facts)
-}
-
-/// Returns the alerts about the `peers` that [`relays`] has found.
-pub(crate) fn relay_alerts(
-    peers: &Peers,
-    connected_to: Option<&ConnectedNode>,
-    late_after: Duration,
-    table: &TableName,
-) -> Vec<Finding> {
-    let with_command = |alert: Finding| alerts::pointing_to_check(alert.item, alert, table);
-    split::alerts(connected_to, peers, late_after).into_iter().map(with_command).collect()
-}
-
-fn check_database(
-    outbox: &mut Outbox,
-    settings: &Settings,
-    late_after: Duration,
-    findings: &mut Vec<Finding>,
-) -> Result<()> {
-    let table = &settings.database.table;
-    let surroundings = surroundings(outbox)?;
-    if surroundings.is_standby {
-        let text = "the database is a standby, so no event can be marked as published";
-        let finding = Finding::warning("database", text, "connect to the primary");
-        findings.push(alerts::pointing_to_check("database", finding, table));
-    } else if let Some(scope) = read_only_scope(outbox)? {
-        findings.push(alerts::pointing_to_check("read_only", alerts::read_only(&scope), table));
-    }
-
-    let facts = AlertFacts::read_with_cheap_history(outbox)?;
-    // If row security hides all rows, the table only looks empty.
-    if let Some(error) = facts.hidden.as_ref().and_then(Finding::to_error) {
-        return Err(error);
-    }
-    findings.extend(alerts::of_hidden_rows(&facts, table));
-    findings.extend(alerts::of_events(&facts, late_after, settings));
-    // The role that watches need not be the relay's, so its own privileges raise no alert.
-    findings.extend(secrets::unerased(outbox, late_after, false)?.filter(Finding::is_error));
-    let open = protect::open_to_visitors(outbox)?;
-    for finding in order::errors(outbox)?.into_iter().chain(open) {
-        findings.push(alerts::pointing_to_check(finding.item, finding, table));
-    }
-    for survey in sources::survey(outbox, Counting::Late(late_after))? {
-        findings.extend(alerts::of_source(&grouped(&survey.findings), table));
-        findings.extend(alerts::of_late_rows(&survey, late_after, table));
-    }
-    if surroundings.has_copies {
-        findings.extend(copies::alert(outbox, settings, late_after));
-    }
-    Ok(())
 }
 
 /// Returns the node that has answered.
@@ -152,7 +80,7 @@ fn check_broker(
 
     if let ServerState::Blocked(_) = state {
         if let Some(finding) = state.finding(Server::Broker, &settings.database.table) {
-            findings.insert(0, Finding { item: "broker", ..finding });
+            findings.push(Finding { item: "broker", ..finding });
         }
         return Ok(connected_to);
     }

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::diagnosis::{alerts, sources};
-use crate::error::Result;
+use crate::diagnosis::{Depth, Observation, alerts, sources};
 use crate::error::finding::Finding;
-use crate::outbox::operate::alert_facts::AlertFacts;
+use crate::error::{Result, item};
 use crate::outbox::operate::backlog::sample_backlog;
 use crate::outbox::operate::erased_among;
 use crate::outbox::{Backlog, BlockedKeys, OldSnapshot, Outbox, Unfinished};
@@ -14,9 +13,6 @@ use crate::source::{Counting, Survey};
 
 /// Figures that are older than this are left out of the metrics, the plots and the findings.
 pub(super) const STALE: Duration = Duration::from_secs(10 * 60);
-
-/// With these counts there is no backlog, no blocked key and no late event, so the queries for those are left out.
-const NO_EVENTS: Unfinished = Unfinished { waiting: 0, failed: 0, dead: 0 };
 
 /// The figures from one read of the table. An optional part is `None` if it could not be read.
 #[derive(Debug, Clone)]
@@ -50,7 +46,7 @@ impl Figures {
         backlog: Option<Result<Backlog>>,
     ) -> Result<(Self, Option<String>)> {
         let unfinished = outbox.unfinished()?;
-        let (backlog, blocked) = if unfinished == NO_EVENTS {
+        let (backlog, blocked) = if unfinished == Unfinished::NONE {
             let no_keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
             (backlog.unwrap_or(Ok(Backlog::default())), Ok(no_keys))
         } else {
@@ -85,24 +81,17 @@ impl Figures {
     /// returns the error's text.
     pub(super) fn add_alerts(&mut self, outbox: &mut Outbox) -> Option<String> {
         let settings = outbox.config.clone();
-        let facts = match self.unfinished {
-            NO_EVENTS => AlertFacts::read_without_events(outbox),
-            _ => AlertFacts::read(outbox),
+        let mut seen = Observation {
+            late_after: alerts::usually_late_after(&settings),
+            counts: Some(self.unfinished),
+            backlog: self.backlog.clone(),
+            sources: Some(self.sources.clone()),
+            ..Observation::default()
         };
-        let problem = facts.as_ref().err().map(ToString::to_string);
-        let mut facts =
-            AlertFacts { dead: self.unfinished.dead, more_dead: false, ..facts.unwrap_or_default() };
-        if let Some(backlog) = &self.backlog {
-            facts = facts.corrected_by(backlog);
-        }
-
-        let late_after = alerts::usually_late_after(&settings);
-        let table = &settings.database.table;
-        self.alerts.extend(alerts::of_hidden_rows(&facts, table));
-        self.alerts.extend(alerts::of_events(&facts, late_after, &settings));
-        for survey in &self.sources {
-            self.alerts.extend(alerts::of_late_rows(survey, late_after, table));
-        }
-        problem
+        let read = seen.complete(outbox, Depth::PAGE);
+        self.alerts = alerts::of(&seen, &settings);
+        // The relay's own findings about the sources are newer.
+        self.alerts.retain(|alert| alert.item != item::SOURCE);
+        read.err().map(|error| error.to_string())
     }
 }

@@ -12,12 +12,6 @@ use crate::error::Result;
 
 const WHAT: &str = "looking at the outboxes of other schemas";
 
-/// The facts that decide what else `outboxd alerts` has to look at.
-pub(crate) struct Surroundings {
-    pub(crate) is_standby: bool,
-    pub(crate) has_copies: bool,
-}
-
 /// A copy that may hold forgotten events.
 pub(crate) struct SuspectCopy {
     pub(crate) table: TableName,
@@ -25,21 +19,10 @@ pub(crate) struct SuspectCopy {
     pub(crate) is_readable: bool,
 }
 
-pub(crate) fn surroundings(outbox: &mut Outbox) -> Result<Surroundings> {
-    let what = "looking at the server";
-    let parameters = values![name = outbox.table().name.clone()];
-    outbox.with_session(|pooled| {
-        let parameters = parameters.clone();
-        pooled.session.call(what, move |client| {
-            let read = |row: postgres::Row| {
-                Ok(Surroundings {
-                    is_standby: row.try_get("is_standby")?,
-                    has_copies: row.try_get("has_copies")?,
-                })
-            };
-            let row = client.row(&sql::with_parts(sql::copies::SURROUNDINGS), parameters);
-            row.and_then(read).map_err(|error| failure(what, &error))
-        })
+pub(crate) fn has_copies(outbox: &mut Outbox) -> Result<bool> {
+    let name = outbox.table().name.clone();
+    outbox.ask(WHAT, move |client| {
+        client.value(&sql::with_parts(sql::copies::HAS_COPIES), values![name = &name])
     })
 }
 

@@ -17,6 +17,8 @@ use crate::error::Result;
 pub struct Outbox {
     pub(crate) config: Arc<Settings>,
     pub(crate) pool: Pool,
+    /// If this is false, no FAILED event counts as having reached `max_failures`.
+    pub(crate) knows_max_failures: bool,
     /// The facts that an earlier question of the same [`Outbox::together`] has read.
     pub(super) facts: Option<Facts>,
 }
@@ -31,7 +33,12 @@ impl Outbox {
     /// Makes an outbox with the settings of a relay, routes included. A session is opened when one is first needed.
     pub fn with(settings: &Settings) -> Self {
         let config = Arc::new(settings.clone());
-        Self { pool: Pool::new(Arc::clone(&config)), config, facts: None }
+        Self { pool: Pool::new(Arc::clone(&config)), config, knows_max_failures: true, facts: None }
+    }
+
+    /// Returns a second handle to the same table, which works on `pool`.
+    pub(super) fn on(&self, pool: Pool) -> Self {
+        Self { config: Arc::clone(&self.config), pool, facts: None, ..*self }
     }
 
     /// Returns the table's name.

@@ -4,7 +4,6 @@
 //! The thread works on an `Outbox` of its own. When its pool is taken back, that pool replaces the lender's, and closes
 //! any session that the lender has got in the meantime.
 
-use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -36,7 +35,8 @@ impl Outbox {
         work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
     ) -> Task<T> {
         let (reply, task) = unbounded();
-        let mut lent = Self { config: Arc::clone(&self.config), pool: self.pool.take(), facts: None };
+        let pool = self.pool.take();
+        let mut lent = self.on(pool);
         // If the thread cannot be spawned, `reply` is dropped, and `take_back_pool` reports that as an error.
         let _ = thread::Builder::new().name("outboxd-task".into()).spawn(move || {
             let result = work(&mut lent);
@@ -85,7 +85,8 @@ impl Outbox {
     /// Makes a second `Outbox`, so that background work can use the database while this `Outbox` goes on claiming. The
     /// second one borrows an idle session, or else opens its own.
     pub(crate) fn lend_session(&mut self) -> Self {
-        Self { config: Arc::clone(&self.config), pool: self.pool.split_off(), facts: None }
+        let pool = self.pool.split_off();
+        self.on(pool)
     }
 
     /// Takes back the session of an `Outbox` from [`Outbox::lend_session`].

@@ -21,7 +21,7 @@ use crate::cli::print;
 use crate::cli::progress::{self, Progress};
 use crate::config::Problems;
 use crate::config::read::Input;
-use crate::diagnosis::events::compare_with_relays;
+use crate::diagnosis::peers;
 use crate::error::Result;
 use crate::monitoring::{file, of_audit};
 use crate::outbox::{Audit, Audited, Missing, Outbox};
@@ -106,7 +106,7 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
         document::open();
     }
     filter::warn_of_unknown_types(outbox, &audit.filter)?;
-    if !audit.routing_keys.is_empty() && compare_with_relays(outbox)?.is_some() {
+    if !audit.routing_keys.is_empty() && peers::other_routes(outbox)?.is_some() {
         print::warning(
             "a running relay has different routes than this audit, so --routing-key may select the wrong \
              events; name the relay's configuration with --config",

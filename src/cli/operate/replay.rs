@@ -21,7 +21,7 @@ use crate::cli::progress::{Progress, WorkTotal};
 use crate::cli::{print, settings};
 use crate::config::read::Input;
 use crate::config::{Problems, Settings};
-use crate::diagnosis::events::compare_with_relays;
+use crate::diagnosis::peers;
 use crate::error::{Error, Kind};
 use crate::outbox::Outbox;
 use crate::replay::{self, Replay, Replayed, Stopped};
@@ -98,7 +98,7 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
 
     let mut outbox = replay::open_outbox(config)?;
     let mut warnings = Vec::from_iter(config.routing.routes.is_empty().then_some(NO_ROUTES));
-    warnings.extend(compare_with_relays(&mut outbox)?.map(|_| OTHER_ROUTES));
+    warnings.extend(peers::other_routes(&mut outbox)?.map(|_| OTHER_ROUTES));
     for warning in &warnings {
         print::warning(warning);
     }

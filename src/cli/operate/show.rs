@@ -12,7 +12,7 @@ use crate::cli::flags::{examples, switch};
 use crate::cli::layout::{Line, Tone};
 use crate::cli::preview::{Printable, text_or_base64};
 use crate::cli::print;
-use crate::diagnosis::events;
+use crate::diagnosis::peers;
 use crate::error::Error;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
@@ -69,7 +69,7 @@ pub(super) fn command() -> Command {
 
 pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatches) -> Result<Exit, Error> {
     report_hidden_rows(outbox, &["select"])?;
-    let other_routes = events::compare_with_relays(outbox)?;
+    let other_routes = peers::other_routes(outbox)?;
     let name: String = filter::one(matches, "show_id").unwrap_or_default();
     let payload = matches.get_flag("payload");
     let rows = named::named(outbox, std::slice::from_ref(&name))?.concat();

@@ -38,10 +38,11 @@ impl Overview {
         // These two warnings say why events wait now, so they must not scroll away behind old failures.
         let urgent = |warning| warning_line(warning).severity(Severity::Alert);
         lines.extend(seen.full_queue.as_ref().map(urgent));
-        if !seen.alerts.iter().flatten().any(|alert| alert.item == alerts::DUE) {
+        if !seen.alerts.iter().any(|alert| alert.item == alerts::DUE) {
             lines.extend(seen.unattended.as_ref().map(urgent));
         }
-        lines.extend(item_lines("alerts", &seen.alerts, alert_line));
+        lines.extend(seen.alerts.iter().map(alert_line));
+        lines.extend(part_lines("alerts", &seen.alerts_read, |()| Vec::new()));
         lines
     }
 

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use super::exit::Exit;
 use super::print::{self, Format};
 use crate::config::{Settings, TableName};
-use crate::diagnosis::{self, alerts, events};
+use crate::diagnosis::split::OtherRoutes;
+use crate::diagnosis::{self, Depth, Observation, alerts, events, peers};
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
-use crate::error::{Error, Result};
-use crate::outbox::operate::alert_facts::AlertFacts;
+use crate::error::{Error, Result, item};
 use crate::outbox::operate::backlog::sample_backlog;
 use crate::outbox::operate::refusals::{Refusals, refusals};
 use crate::outbox::operate::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, snapshot_holders};
@@ -67,8 +67,10 @@ struct DatabaseView {
     /// The warning that events have been due for a few polls. It is not printed if an alert says more.
     unattended: Option<Finding>,
     full_queue: Option<Finding>,
-    /// The alerts about the events, the late rows of sources, and the relays.
-    alerts: Result<Vec<Finding>>,
+    /// The alerts that no section above shows.
+    alerts: Vec<Finding>,
+    /// The error that has kept the facts of further alerts from being read.
+    alerts_read: Result<()>,
 }
 
 struct Counts {
@@ -126,10 +128,10 @@ fn read_database(
         return Err(error);
     }
 
-    let connected_to = broker.map(|broker| &broker.connected_to);
-    let peers = diagnosis::relays(outbox, connected_to)?;
+    let connected_to = broker.map(|broker| broker.connected_to.clone());
+    let peers = peers::read(outbox, connected_to.as_ref())?;
     // No figure depends on the routes, so they matter only if they show that the relay's configuration is missing.
-    let other_routes = events::compare_with(outbox, &peers).filter(|other| other.are_unknown);
+    let other_routes = OtherRoutes::of(&config.routing, &peers).filter(|other| other.are_unknown);
     // The snapshots are read before the events, because they share a transaction with the questions above.
     let snapshots = snapshot_holders(outbox, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS);
 
@@ -152,20 +154,19 @@ fn read_database(
 
     let late_after = alerts::usually_late_after(config);
     let sources = diagnosis::sources::survey(outbox, Counting::PendingAndLate(late_after));
-    let read_facts = match history {
-        History::Counted => AlertFacts::read_with_history,
-        History::Skipped => AlertFacts::read,
+    let mut seen = Observation {
+        late_after,
+        backlog: Some(backlog.clone()),
+        sources: Some(sources.clone().unwrap_or_default()),
+        peers,
+        broker: connected_to,
+        has_outage: !could_send,
+        ..Observation::default()
     };
-    let alerts = read_facts(outbox).map(|facts| {
-        let late = |survey| alerts::of_late_rows(survey, late_after, &config.database.table);
-        let mut all = alerts::of_events(&facts.corrected_by(&backlog), late_after, config);
-        all.extend(sources.iter().flatten().filter_map(late));
-        if !could_send {
-            alerts::blame_the_outage(&mut all, &config.database.table);
-        }
-        all.extend(diagnosis::relay_alerts(&peers, connected_to, late_after, &config.database.table));
-        all
-    });
+    let depth = if history == History::Counted { Depth::STATUS } else { Depth::STATUS_WITHOUT_HISTORY };
+    let alerts_read = seen.complete(outbox, depth);
+    let mut alerts = alerts::of(&seen, config);
+    alerts.retain(|alert| ![alerts::ROW_SECURITY, item::SOURCE].contains(&alert.item));
 
     let backoff_note = events::backoff_note(outbox, &backlog);
     Ok(DatabaseView {
@@ -181,6 +182,7 @@ fn read_database(
         unattended,
         full_queue,
         alerts,
+        alerts_read,
     })
 }
 

@@ -3,7 +3,7 @@
 use super::super::figures::Figures;
 use super::*;
 use crate::config::{Settings, TableName};
-use crate::diagnosis::alerts;
+use crate::diagnosis::{Observation, alerts};
 use crate::error::remedy::Remedy;
 use crate::event::Event;
 use crate::outbox::operate::alert_facts::AlertFacts;
@@ -35,7 +35,8 @@ fn waited(seconds: u64) -> Option<Wait> {
 }
 
 fn alerts_of(facts: &AlertFacts, settings: &Settings) -> Vec<Finding> {
-    alerts::of_events(facts, alerts::usually_late_after(settings), settings)
+    let late_after = alerts::usually_late_after(settings);
+    alerts::of(&Observation { late_after, events: facts.clone(), ..Observation::default() }, settings)
 }
 
 fn figures() -> Figures {

@@ -1,7 +1,7 @@
 //! Reads the facts about the outbox from which `diagnosis::alerts` judges it. This file only reads, and each query
 //! reads a limited number of rows.
 
-use super::backlog::{Backlog, DUE_MIN, Wait, heads_due_for};
+use super::backlog::{Backlog, DUE_MIN, Unfinished, Wait, heads_due_for};
 use super::facts::Facts;
 use super::query::{Fields, Query};
 use crate::error::Result;
@@ -17,6 +17,33 @@ const SAMPLE_ROWS: i64 = 1_000;
 /// Where no index answers a question, this many rows of the table are read.
 const HISTORY_ROWS: i64 = 10_000;
 
+/// With [`History::Long`], this many of the newest rows are searched for an unknown status or a wrong date.
+const STRAYS_ROWS: i64 = 100_000;
+
+/// Says how many of the finished events a look may read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum History {
+    None,
+    /// The newest rows are read, unless the table is partitioned. A search for the newest rows of such a table locks
+    /// each partition and all their indexes, and may read them all.
+    IfCheap,
+    Newest,
+    /// A command that runs seldom can afford a longer search.
+    Long,
+}
+
+impl History {
+    /// Returns whether the newest rows of any status are read. Without an index on id, a search for them would read the
+    /// whole table.
+    pub(crate) fn is_read(self, table: Capabilities) -> bool {
+        match self {
+            Self::None => false,
+            Self::IfCheap => table.has_id_index && !table.has_partitions,
+            Self::Newest | Self::Long => table.has_id_index,
+        }
+    }
+}
+
 /// What one short look at the outbox has found.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct AlertFacts {
@@ -27,13 +54,16 @@ pub(crate) struct AlertFacts {
     pub(crate) erased: u64,
     /// The event that could be sent, and has been due for the longest time.
     pub(crate) due: Option<Wait>,
+    /// This is true if that event is the first of its key, so that its wait may include a time in which the key was
+    /// blocked.
+    pub(crate) is_due_event_a_head: bool,
     /// The event that has been due for the longest time behind a DEAD or scheduled event of its key.
     pub(crate) held_back: Option<Wait>,
     /// The oldest event that was nacked, or has failed more than once, and is still unfinished.
     pub(crate) refused: Option<Wait>,
     /// The newest unfinished events that are dated over a minute ahead.
     pub(crate) future: Strays,
-    /// The newest rows that have no known status. Only [`AlertFacts::read_with_history`] sets this and the next three.
+    /// The newest rows that have no known status. This and the next three need some [`History`].
     pub(crate) without_status: Strays,
     /// The number of events that have expired within the last hour.
     pub(crate) expired: u64,
@@ -59,39 +89,26 @@ impl Strays {
 }
 
 impl AlertFacts {
-    /// Reads the facts about a table in which the caller has seen no unfinished or DEAD event.
-    pub(crate) fn read_without_events(outbox: &mut Outbox) -> Result<Self> {
-        Ok(Self { hidden: hidden(outbox)?, ..Self::default() })
-    }
-
-    /// Reads the facts about the unfinished and DEAD events.
-    pub(crate) fn read(outbox: &mut Outbox) -> Result<Self> {
-        let mut facts = Self::read_without_events(outbox)?;
-        let query = Query::new("counting dead events", sql::alerts::DEAD, values![rows_max = SAMPLE_ROWS]);
-        let row = query.row(outbox)?;
-        facts.dead = row.count("dead")?;
-        facts.erased = row.count("erased")?;
-        facts.more_dead = row.get("more")?;
-        facts.future = dated_in_future(outbox, SAMPLE_ROWS)?;
-        facts.read_waits(outbox)?;
-        Ok(facts)
-    }
-
-    /// Works like [`AlertFacts::read_with_history`], but leaves the history of a partitioned table alone. A search for
-    /// its newest rows locks each partition and all their indexes, and may read them all.
-    pub(crate) fn read_with_cheap_history(outbox: &mut Outbox) -> Result<Self> {
-        if outbox.capabilities()?.has_partitions {
-            Self::read(outbox)
-        } else {
-            Self::read_with_history(outbox)
+    /// Reads the facts about the unfinished and DEAD events, and about as many finished ones as `history` allows.
+    /// `counts` saves queries if the caller has counted the events.
+    pub(crate) fn read(outbox: &mut Outbox, history: History, counts: Option<Unfinished>) -> Result<Self> {
+        let mut facts = Self { hidden: hidden(outbox)?, ..Self::default() };
+        if counts != Some(Unfinished::NONE) {
+            let query =
+                Query::new("counting dead events", sql::alerts::DEAD, values![rows_max = SAMPLE_ROWS]);
+            let row = query.row(outbox)?;
+            facts.dead = row.count("dead")?;
+            facts.erased = row.count("erased")?;
+            facts.more_dead = counts.is_none() && row.get("more")?;
+            let rows_max = if history == History::Long { STRAYS_ROWS } else { SAMPLE_ROWS };
+            facts.future = strays(outbox, sql::alerts::FUTURE, rows_max)?;
+            facts.read_waits(outbox)?;
         }
-    }
+        if let Some(counts) = counts {
+            facts.dead = counts.dead;
+        }
 
-    /// Works like [`AlertFacts::read`], and also reads the newest rows of any status.
-    pub(crate) fn read_with_history(outbox: &mut Outbox) -> Result<Self> {
-        let mut facts = Self::read(outbox)?;
-        // Without an index on id, a search for the newest rows would read the whole table.
-        if outbox.capabilities()?.has_id_index {
+        if history.is_read(outbox.capabilities()?) {
             let interval = sql::seconds(outbox.config.interval);
             let parameters = values![rows_max = HISTORY_ROWS, in_doubt = IN_DOUBT_MARKS.to_vec(), interval];
             let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
@@ -100,19 +117,18 @@ impl AlertFacts {
             facts.expired_within_interval = row.count("short_lived")?;
             facts.without_status = Strays::read(&row)?;
         }
+        if history == History::Long {
+            facts.without_status = strays(outbox, sql::alerts::WITHOUT_STATUS, STRAYS_ROWS)?;
+        }
         Ok(facts)
     }
 
     /// Corrects these facts by a look at the whole backlog, which searches further back for the time at which a key was
     /// released.
-    pub(crate) fn corrected_by(mut self, backlog: &Backlog) -> Self {
-        if backlog.more {
-            return self;
-        }
-        if let Some(due) = &mut self.due {
+    pub(crate) fn correct_by(&mut self, backlog: &Backlog) {
+        if let (Some(due), false) = (&mut self.due, backlog.more) {
             due.time = due.time.min(backlog.oldest_due.unwrap_or_default());
         }
-        self
     }
 
     fn read_waits(&mut self, outbox: &mut Outbox) -> Result<()> {
@@ -136,26 +152,15 @@ impl AlertFacts {
 
         // The wait of a key's first event includes the time for which the key was blocked. Subtracting that time needs
         // a read of finished rows, which a short wait is not worth, and which costs too much with partitions.
-        let Capabilities { has_id_index, has_partitions, .. } = outbox.capabilities()?;
-        let is_history_cheap = has_id_index && !has_partitions;
         if let Some(first) = head {
-            if is_history_cheap && first.time > DUE_MIN {
+            if first.time > DUE_MIN && History::IfCheap.is_read(outbox.capabilities()?) {
                 head = heads_due_for(outbox, first.row, HISTORY_ROWS, SAMPLE_ROWS)?.or(head);
             }
         }
+        self.is_due_event_a_head = head > self.due;
         self.due = self.due.max(head);
         Ok(())
     }
-}
-
-/// Counts the rows without a known status among the newest `rows_max`.
-pub(crate) fn without_status(outbox: &mut Outbox, rows_max: i64) -> Result<Strays> {
-    strays(outbox, sql::alerts::WITHOUT_STATUS, rows_max)
-}
-
-/// Counts the events that are dated in the future among the newest `rows_max` unfinished ones.
-pub(crate) fn dated_in_future(outbox: &mut Outbox, rows_max: i64) -> Result<Strays> {
-    strays(outbox, sql::alerts::FUTURE, rows_max)
 }
 
 fn strays(outbox: &mut Outbox, statement: &str, rows_max: i64) -> Result<Strays> {

@@ -31,6 +31,11 @@ pub struct Unfinished {
     pub dead: u64,
 }
 
+impl Unfinished {
+    /// With these counts there is no backlog, no blocked key and no late event to look for.
+    pub(crate) const NONE: Self = Self { waiting: 0, failed: 0, dead: 0 };
+}
+
 /// The unfinished events, counted by the reason why they are still waiting.
 #[derive(Debug, Clone, PartialEq, Default)]
 #[non_exhaustive]

@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
+use super::alert_facts::History;
 use super::query::{Query, if_denied, read_fact, read_rows};
 use crate::config::TableName;
 use crate::error::remedy::{Command, Remedy};
 use crate::error::{Error, Kind, Result};
 use crate::event::last_error::{self, IN_DOUBT_MARKS};
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Capabilities, SecretIndex, quote_identifier, quoted_table, values};
+use crate::outbox::sql::{self, SecretIndex, quote_identifier, quoted_table, values};
 use crate::outbox::table::init_command;
 
 /// One transaction erases at most this many rows.
@@ -125,20 +126,19 @@ fn erase_rows(outbox: &mut Outbox, rows: &[i64], rejected: &mut Vec<i64>) -> Res
 }
 
 /// Looks for a secret event that is not erased as it should be. Without the index, only the newest rows are read,
-/// and those of a partitioned table's history only if `reads_partitions` is true.
+/// as far as `history` allows.
 pub(crate) fn unerased(
     outbox: &mut Outbox,
     late_after: Duration,
-    reads_partitions: bool,
+    history: History,
 ) -> Result<Option<Unerased>> {
-    let Capabilities { secret_index, has_id_index, has_partitions, .. } = outbox.capabilities()?;
-    match secret_index {
+    let table = outbox.capabilities()?;
+    match table.secret_index {
         SecretIndex::Unused => Ok(None),
         SecretIndex::Used => overdue(outbox, late_after),
         SecretIndex::Missing => {
-            let reads_history = has_id_index && (reads_partitions || !has_partitions);
             let statement =
-                if reads_history { sql::erase::AMONG_NEWEST } else { sql::erase::AMONG_UNFINISHED };
+                if history.is_read(table) { sql::erase::AMONG_NEWEST } else { sql::erase::AMONG_UNFINISHED };
             let query = Query::new("looking for secret events", statement, values![rows_max = SAMPLE_ROWS]);
             match query.row(outbox) {
                 Ok(found) => Ok(found.get::<Option<i64>>("first")?.map(|row| Unerased::NoIndex { row })),

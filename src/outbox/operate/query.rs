@@ -14,7 +14,7 @@ use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;
 use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::{self, ClientExt, Values, claim_values};
+use crate::outbox::sql::{self, ClientExt, Values, claim_values, values};
 
 /// A statement and its own parameters. The parameters of the shared SQL parts come from the outbox's settings.
 pub(crate) struct Query {
@@ -97,7 +97,11 @@ impl Query {
     /// Runs the query. The inner error means that a row was at fault; the session stays usable, so the caller can look
     /// for the row.
     pub(super) fn attempt(self, outbox: &mut Outbox) -> Result<std::result::Result<Vec<Fields>, BadValue>> {
-        let parameters = self.parameters.or(&claim_values(&outbox.config));
+        let mut parameters = self.parameters;
+        if !outbox.knows_max_failures {
+            parameters = parameters.or(&values![max_failures = i32::MAX]);
+        }
+        let parameters = parameters.or(&claim_values(&outbox.config));
         let mut setup = Vec::new();
         if self.keeps_to_index {
             setup.push(sql::session::BY_INDEX);

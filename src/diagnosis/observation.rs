@@ -1,0 +1,113 @@
+//! Reads the facts about the outbox for `alerts`, `status`, `check` and the status page. `alerts.rs` judges them. This
+//! file only reads.
+
+use std::time::Duration;
+
+use super::{copies, sources};
+use crate::error::Result;
+use crate::error::finding::Finding;
+use crate::outbox::inspect::Peers;
+use crate::outbox::operate::alert_facts::{AlertFacts, History};
+use crate::outbox::operate::backlog::sample_backlog;
+use crate::outbox::operate::erase::{self, Unerased};
+use crate::outbox::operate::facts::Facts;
+use crate::outbox::read_only::read_only_scope;
+use crate::outbox::table::{order, protect};
+use crate::outbox::{Backlog, Outbox, Unfinished};
+use crate::publisher::ConnectedNode;
+use crate::source::{Counting, Survey};
+
+/// Says how much a view reads.
+#[derive(Clone, Copy)]
+pub(crate) struct Depth {
+    history: History,
+    /// If this is false, only the events are read, and not the server, the catalog or other tables.
+    reads_set_up: bool,
+}
+
+impl Depth {
+    /// `outboxd alerts` may run each minute.
+    pub(crate) const ALERTS: Self = Self { history: History::IfCheap, reads_set_up: true };
+    pub(crate) const STATUS: Self = Self { history: History::Newest, reads_set_up: true };
+    pub(crate) const STATUS_WITHOUT_HISTORY: Self = Self { history: History::None, reads_set_up: true };
+    /// `check` has its own, more thorough checks of the set-up.
+    pub(crate) const CHECK: Self = Self { history: History::Long, reads_set_up: false };
+    /// A relay reads this twice a minute, whether anybody looks at its page or not.
+    pub(crate) const PAGE: Self = Self { history: History::None, reads_set_up: false };
+}
+
+/// The facts from which all alerts on the outbox follow. A view fills in the facts that it has read for its own sake,
+/// and [`Observation::complete`] reads the others.
+#[derive(Default)]
+pub(crate) struct Observation {
+    /// An event or a row that has waited for longer than this is late.
+    pub(crate) late_after: Duration,
+    pub(crate) counts: Option<Unfinished>,
+    pub(crate) backlog: Option<Backlog>,
+    pub(crate) sources: Option<Vec<Survey>>,
+    pub(crate) peers: Peers,
+    /// The broker with which `peers` were compared.
+    pub(crate) broker: Option<ConnectedNode>,
+    /// This is true if a server cannot be used, which explains why events wait.
+    pub(crate) has_outage: bool,
+
+    pub(crate) events: AlertFacts,
+    pub(crate) unerased: Option<Unerased>,
+    pub(crate) is_standby: bool,
+    /// This is `database` or `server` if all of that is read-only by default.
+    pub(crate) read_only_scope: Option<String>,
+    /// The errors about the table's trigger and its privileges.
+    pub(crate) of_table: Vec<Finding>,
+    pub(crate) other_outbox: Option<Finding>,
+}
+
+impl Observation {
+    /// Reads the facts down to `depth`. After an error, the facts that were read before it still hold.
+    pub(crate) fn complete(&mut self, outbox: &mut Outbox, depth: Depth) -> Result<()> {
+        if depth.reads_set_up {
+            self.is_standby = Facts::of(outbox, "looking at the server")?.is_standby;
+            if !self.is_standby {
+                self.read_only_scope = read_only_scope(outbox)?;
+            }
+        }
+        self.read_events(outbox, depth)?;
+        self.unerased = erase::unerased(outbox, self.late_after, depth.history)?;
+        if depth.reads_set_up {
+            self.read_set_up(outbox)?;
+        }
+        Ok(())
+    }
+
+    fn read_events(&mut self, outbox: &mut Outbox, depth: Depth) -> Result<()> {
+        self.events.dead = self.counts.map_or(0, |counts| counts.dead);
+        let mut events = AlertFacts::read(outbox, depth.history, self.counts)?;
+        // If row security hides all rows, the table only looks empty.
+        if let (Some(error), true) = (events.hidden.as_ref().and_then(Finding::to_error), depth.reads_set_up)
+        {
+            return Err(error);
+        }
+
+        // The backlog is costly to read, but only it shows whether a key was released a moment ago.
+        let is_late = events.due.is_some_and(|wait| wait.time > self.late_after);
+        if self.backlog.is_none() && is_late && events.is_due_event_a_head {
+            // An error is ignored, because the alert is then raised without that correction.
+            self.backlog = sample_backlog(outbox).ok();
+        }
+        if let Some(backlog) = &self.backlog {
+            events.correct_by(backlog);
+        }
+        self.events = events;
+        Ok(())
+    }
+
+    fn read_set_up(&mut self, outbox: &mut Outbox) -> Result<()> {
+        let open = protect::open_to_visitors(outbox)?;
+        self.of_table = order::errors(outbox)?;
+        self.of_table.extend(open);
+        if self.sources.is_none() {
+            self.sources = Some(sources::survey(outbox, Counting::Late(self.late_after))?);
+        }
+        self.other_outbox = copies::alert(outbox, self.late_after);
+        Ok(())
+    }
+}
