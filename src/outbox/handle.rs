@@ -12,7 +12,7 @@ use crate::error::Result;
 
 /// A handle to one outbox table, with a pool of idle database sessions.
 ///
-/// Under row security, the methods that find, count and change events leave out the hidden rows without an error.
+/// Under row security, the methods that find, count and change events leave out the hidden rows.
 /// [`advice`](Self::advice) reports that.
 pub struct Outbox {
     pub(crate) config: Arc<Settings>,

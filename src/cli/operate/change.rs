@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::filter::{self, Resolved};
 use super::no_match;
 use super::report::{self, events};
+use crate::change::{Change, Operation, Performed};
 use crate::cli::exit::Exit;
 use crate::cli::flags::switch;
 use crate::cli::layout::Line;
@@ -18,77 +19,23 @@ use crate::cli::progress::{self, Progress, WorkTotal};
 use crate::config::TableName;
 use crate::error::Result;
 use crate::error::remedy::Remedy;
-use crate::outbox::operate::{ChangeScope, PURGE_GRANT, ShouldContinue, erased_among, report_hidden_rows};
-use crate::outbox::{Changes, Filter, Listed, Outbox, Reference, Retry, Skip, Status};
+use crate::outbox::operate::{ShouldContinue, erased_among, warn_of_hidden_rows};
+use crate::outbox::{Listed, Outbox, Reference, Status};
 use crate::shell;
 
 /// A command spends about this long at most on counting its events, to get a total for the progress line.
 const COUNT_MAX: Duration = Duration::from_secs(1);
 
-/// One of the commands that change events.
-#[derive(Clone, Copy)]
-pub(super) enum Verb {
-    Retry,
-    Skip,
-    Purge,
-}
-
-impl Verb {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Retry => "retry",
-            Self::Skip => "skip",
-            Self::Purge => "purge",
-        }
-    }
-
-    fn past_tense(self) -> &'static str {
-        match self {
-            Self::Retry => "retried",
-            Self::Skip => "skipped",
-            Self::Purge => "purged",
-        }
-    }
-
-    /// Returns true if a named event is already as the command would have made it.
-    fn is_done(self, filter: &Filter, event: &Listed) -> bool {
-        match self {
-            Self::Retry => Retry::is_done(filter, event),
-            Self::Skip => Skip::is_done(event),
-            Self::Purge => false,
-        }
-    }
-
-    /// Returns the privileges on the table that the command uses.
-    fn privileges(self) -> &'static [&'static str] {
-        match self {
-            Self::Retry | Self::Skip => &["select", "update"],
-            Self::Purge => &["select", "update", "delete"],
-        }
-    }
-
-    /// Returns the remedy for a missing privilege, if the command needs more privileges than a relay has.
-    fn grant(self) -> Option<&'static str> {
-        match self {
-            Self::Retry | Self::Skip => None,
-            Self::Purge => Some(PURGE_GRANT),
-        }
-    }
-}
-
 /// The result of a `retry`, `skip` or `purge` that has run but has not been printed yet.
-pub(super) struct Performed<'a> {
-    verb: Verb,
+pub(super) struct Report<'a> {
+    /// The command's name.
+    name: &'static str,
     matches: &'a ArgMatches,
     table: TableName,
-    pub(super) scope: ChangeScope,
-    pub(super) changes: Changes,
-    /// The events that the user named by id, and that the command should have changed but has not.
-    left: Vec<Listed>,
-    /// The rows among `left` that no retry can send, because their payload has been erased.
+    pub(super) change: Change,
+    pub(super) performed: Performed,
+    /// The named rows that no retry can send, because their payload has been erased.
     erased: BTreeSet<i64>,
-    /// The named events for which nothing was left to do.
-    done: Vec<Listed>,
     names: Resolved,
     /// If no event matched, these sentences say how the flags match.
     hints: Vec<&'static str>,
@@ -101,75 +48,58 @@ pub(super) fn flags(command: Command) -> Command {
     command.arg(switch("dry-run", "show what would be changed, and change nothing")).arg(filter::json())
 }
 
-/// Resolves the ids in `filter` to rows, and then calls `change` with the filter, the command's scope, and whether
-/// this is a dry run.
+/// Resolves the ids in the operation's filter to rows, and performs it as the command `name`.
 pub(super) fn perform<'a>(
     outbox: &mut Outbox,
-    verb: Verb,
+    name: &'static str,
     matches: &'a ArgMatches,
-    mut filter: Filter,
-    change: impl Fn(&mut Outbox, Filter, ChangeScope, bool, ShouldContinue<'_>) -> Result<Changes>,
-) -> Result<Performed<'a>> {
-    report_hidden_rows(outbox, verb.privileges())?;
-    let scope = ChangeScope::begin(outbox, &filter, verb.grant())?;
-    let mut names = filter::resolve(outbox, &mut filter)?;
+    operation: Operation,
+) -> Result<Report<'a>> {
+    let mut change = Change::begin(outbox, operation)?;
+    if change.may_hide_rows {
+        warn_of_hidden_rows(outbox);
+    }
+    let mut names = filter::resolve(outbox, change.operation.filter_mut())?;
+    let filter = change.operation.filter().clone();
     let rows: BTreeSet<i64> = filter
         .events
         .iter()
         .filter_map(|event| if let Reference::Row(id) = event { Some(*id) } else { None })
         .collect();
 
-    let dry_run = matches.get_flag("dry-run");
-    let done = verb.past_tense();
+    let done = change.operation.past_tense();
     let mut progress = None;
-    if !dry_run && progress::is_wanted() {
-        progress = start_progress(done, |should_continue| {
-            Ok(change(outbox, filter.clone(), scope, true, should_continue)?.tried())
-        });
+    if !change.operation.is_dry_run() && progress::is_wanted() {
+        progress =
+            start_progress(done, |should_continue| Ok(change.apply(outbox, true, should_continue)?.tried()));
     }
     let mut changed = 0;
-    let scope = ChangeScope { looks_past_limit: !matches!(verb, Verb::Purge), ..scope };
-    let result = change(outbox, filter.clone(), scope, dry_run, &mut |so_far| {
+    change.scope.looks_past_limit = !change.operation.is_purge();
+    let result = change.perform(outbox, rows, &mut |so_far| {
         changed = so_far.changed;
         if let Some(progress) = &progress {
             progress.count().set(changed);
         }
-        log::debug!("{}: so far, changed {changed} of {} matching events", verb.name(), so_far.matched);
+        log::debug!("{name}: so far, changed {changed} of {} matching events", so_far.matched);
         true
     });
     drop(progress);
     if result.is_err() && changed > 0 {
         print::error(format_args!("{done} at least {} before the command failed", events(changed)));
     }
-    let changes = result?;
+    let performed = result?;
 
-    let named = changes.named_left(outbox, &rows, |event| verb.is_done(&filter, event))?;
-    if !matches!(verb, Verb::Purge) {
-        // A row that has vanished while the command ran may have been published and deleted.
-        names.missing.extend(named.missing.iter().map(|row| report::missing(outbox, &row.to_string())));
-    }
-
-    let erased = match verb {
-        Verb::Retry => erased_among(outbox, named.undone.iter().map(|event| event.id))?,
-        Verb::Skip | Verb::Purge => BTreeSet::new(),
+    names.missing.extend(performed.missing.iter().map(|row| report::missing(outbox, &row.to_string())));
+    let erased = match change.operation {
+        Operation::Retry(_) => erased_among(outbox, performed.undone.iter().map(|event| event.id))?,
+        _ => BTreeSet::new(),
     };
 
-    let has_no_match = changes.matched + changes.scheduled == 0;
+    let has_no_match = performed.changes.matched + performed.changes.scheduled == 0;
     let is_filtered_out = has_no_match && !filter.is_empty() && filter.events.is_empty();
     let hints = if has_no_match { no_match::hints(&filter) } else { Vec::new() };
-    Ok(Performed {
-        verb,
-        matches,
-        table: outbox.table().clone(),
-        scope,
-        changes,
-        left: named.undone,
-        erased,
-        done: named.done,
-        names,
-        hints,
-        is_filtered_out,
-    })
+    let table = outbox.table().clone();
+    Ok(Report { name, matches, table, change, performed, erased, names, hints, is_filtered_out })
 }
 
 /// Starts the progress line. Its total comes from `count`, a dry run that is stopped after [`COUNT_MAX`].
@@ -193,10 +123,14 @@ fn start_progress(
     Some(progress)
 }
 
-impl Performed<'_> {
+impl Report<'_> {
     /// Returns the number of events that were changed, or that a dry run would change.
     pub(super) fn count(&self) -> u64 {
-        if self.matches.get_flag("dry-run") { self.changes.tried() } else { self.changes.changed }
+        if self.change.operation.is_dry_run() {
+            self.performed.changes.tried()
+        } else {
+            self.performed.changes.changed
+        }
     }
 
     /// Prints the result and returns the exit code. The command adds its own `sentences` to the text output, or its own
@@ -232,12 +166,8 @@ impl Performed<'_> {
         if !self.names.missing.is_empty() {
             return Exit::Missing;
         }
-        let is_incomplete = self.changes.is_incomplete(self.matches.get_flag("dry-run"));
-        if is_incomplete || self.changes.is_cut_short || !self.left.is_empty() {
-            Exit::Incomplete
-        } else {
-            Exit::Done
-        }
+        let is_complete = self.performed.reasons(self.change.operation.is_dry_run()).is_empty();
+        if is_complete && !self.performed.changes.is_cut_short { Exit::Done } else { Exit::Incomplete }
     }
 
     fn see(&self, event: &Listed) -> Remedy {
@@ -245,14 +175,15 @@ impl Performed<'_> {
     }
 
     fn json(&self, why_left: impl Fn(Line, &Listed) -> Line) -> Value {
-        let changes = &self.changes;
-        let dry_run = self.matches.get_flag("dry-run");
+        let changes = &self.performed.changes;
+        let dry_run = self.change.operation.is_dry_run();
         let left = self
-            .left
+            .performed
+            .undone
             .iter()
             .map(|event| json!({ "id": event.id, "reason": why_left(Line::default(), event).plain() }));
         json!({
-            "command": self.verb.name(),
+            "command": self.name,
             "dry_run": dry_run,
             "matched": changes.matched,
             "changed": changes.changed,
@@ -267,15 +198,20 @@ impl Performed<'_> {
     }
 
     fn lines(&self, why_left: impl Fn(Line, &Listed) -> Line, sentences: Vec<Line>) -> Vec<Line> {
-        let changes = &self.changes;
-        let dry_run = self.matches.get_flag("dry-run");
+        let changes = &self.performed.changes;
+        let dry_run = self.change.operation.is_dry_run();
         let mut lines: Vec<_> = self.names.numeric_event_ids.iter().map(Line::new).collect();
         let would = if dry_run { "would have " } else { "" };
-        lines.push(Line::new(format_args!("{would}{} {}", self.verb.past_tense(), events(self.count()))));
+        lines.push(Line::new(format_args!(
+            "{would}{} {}",
+            self.change.operation.past_tense(),
+            events(self.count())
+        )));
 
-        let locked = match self.verb {
-            Verb::Retry | Verb::Skip => "locked by a relay or another session, or changed meanwhile",
-            Verb::Purge => "locked by another session, or changed meanwhile",
+        let locked = if self.change.operation.is_purge() {
+            "locked by another session, or changed meanwhile"
+        } else {
+            "locked by a relay or another session, or changed meanwhile"
         };
         let kept = "the table rejected or ignored the change; look for a foreign key, a trigger, a rule, a \
             damaged value, or a duplicate id";
@@ -287,11 +223,11 @@ impl Performed<'_> {
                 lines.push(report::left(events(count)).text(why));
             }
         }
-        for event in &self.left {
+        for event in &self.performed.undone {
             lines.push(why_left(report::left(format_args!("event {}", event.id)), event));
         }
-        for event in &self.done {
-            let name = self.verb.name();
+        for event in &self.performed.done {
+            let name = self.name;
             let line = Line::new(format_args!("event {} needs no {name}: it is {}", event.id, event.status));
             // A user who retries a WAITING event wants to know what it waits for.
             let is_waiting = Status::parse(&event.status) == Some(Status::Waiting);
@@ -303,7 +239,7 @@ impl Performed<'_> {
 
         lines.extend(sentences);
         let unchanged = &changes.unchanged_rows;
-        if self.left.is_empty() && !unchanged.is_empty() && !matches!(self.verb, Verb::Purge) {
+        if self.performed.undone.is_empty() && !unchanged.is_empty() && !self.change.operation.is_purge() {
             let rows = Vec::from_iter(unchanged.iter().map(|row| format!("row:{row}")));
             lines.push(Line::new(format_args!("the events that were left include {}", rows.join(" "))));
         }

@@ -1,25 +1,22 @@
 //! The `outboxd purge` command, which deletes old finished events, and DEAD ones on request.
 
-use std::thread;
 use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat};
 use clap::{ArgMatches, Command};
 use serde_json::Value;
 
-use super::change::{self, Verb};
+use super::change;
 use super::filter;
+use crate::change::Operation;
 use crate::cli::exit::Exit;
 use crate::cli::flags::examples;
 use crate::cli::layout::Line;
 use crate::config::settings::form::ambiguous_age;
 use crate::error::{Error, Kind};
-use crate::outbox::operate::{PURGEABLE, purge_by_retention};
-use crate::outbox::{self, Changes, Outbox, Status};
+use crate::outbox::operate::PURGEABLE;
+use crate::outbox::{Outbox, Purge, Status};
 use crate::text;
-
-/// A purge that has met locked rows looks again after this time. Another purge has usually deleted them by then.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) fn command() -> Command {
     let command = Command::new("purge")
@@ -68,39 +65,17 @@ pub(super) fn purge(
         }
         _ => None,
     };
-    let verb = Verb::Purge;
-    let limit = filter::limit(matches);
-    let purged =
-        change::perform(outbox, verb, matches, filter, |outbox, filter, scope, dry_run, should_continue| {
-            let delete = if is_by_retention { purge_by_retention } else { outbox::operate::purge };
-            let mut purge = outbox::Purge { filter, finished_before, limit, after: None, dry_run };
-            let first = delete(outbox, &purge, scope, should_continue)?;
-            if dry_run || first.being_sent() == 0 {
-                return Ok(first);
-            }
+    let dry_run = matches.get_flag("dry-run");
+    let purge = Purge { filter, finished_before, limit: filter::limit(matches), after: None, dry_run };
+    let operation =
+        if is_by_retention { Operation::PurgeByRetention(purge) } else { Operation::Purge(purge) };
+    let purged = change::perform(outbox, "purge", matches, operation)?;
 
-            thread::sleep(LOOK_AGAIN_AFTER);
-            purge.limit = limit.map(|limit| limit.saturating_sub(first.changed));
-            let second = delete(outbox, &purge, scope, &mut |so_far| should_continue(&both(&first, so_far)))?;
-            Ok(both(&first, &second))
-        })?;
-
-    if let Some(why) = &purged.changes.why_kept {
+    if let Some(why) = &purged.performed.changes.why_kept {
         log::warn!("{why}");
     }
-    let cutoff = cutoff(purged.scope.began, finished_before);
+    let cutoff = cutoff(purged.change.scope.began, finished_before);
     Ok(purged.report(why_left, vec![Line::new(cutoff)], Value::Null))
-}
-
-/// Returns the result of two looks. Only the second one says which events are left.
-fn both(first: &Changes, second: &Changes) -> Changes {
-    Changes {
-        matched: first.changed + second.matched,
-        changed: first.changed + second.changed,
-        examples: first.examples.clone(),
-        changed_rows: &first.changed_rows | &second.changed_rows,
-        ..second.clone()
-    }
 }
 
 /// Returns a sentence that states the cutoff in words and as a timestamp. `now` is in seconds since 1970.

@@ -5,16 +5,17 @@ use std::time::Duration;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::change::{self, Verb};
+use super::change;
 use super::filter;
 use super::report::{self, refuse_if};
+use crate::change::Operation;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::cli::layout::Line;
 use crate::cli::print;
 use crate::error::Error;
 use crate::outbox::operate::RETRYABLE;
-use crate::outbox::{self, Changes, Deadline, Filter, Outbox, Status, When};
+use crate::outbox::{Changes, Deadline, Filter, Outbox, Retry, Status, When};
 use crate::text;
 
 const ABOUT_SKIPPED: &str = "\
@@ -73,24 +74,15 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
         refuse_if(since > Some(until), "--until: this time is before --since, so no event can match")?;
     }
 
-    let verb = Verb::Retry;
-    let limit = filter::limit(matches);
     let rate = filter::one(matches, "rate");
-    let retried = change::perform(
-        outbox,
-        verb,
-        matches,
-        filter.clone(),
-        |outbox, filter, scope, dry_run, should_continue| {
-            let retry = outbox::Retry { filter, deadline, rate, limit, dry_run };
-            outbox::operate::retry(outbox, &retry, scope, should_continue)
-        },
-    )?;
-    let changes = &retried.changes;
+    let dry_run = matches.get_flag("dry-run");
+    let retry = Retry { filter: filter.clone(), deadline, rate, limit: filter::limit(matches), dry_run };
+    let retried = change::perform(outbox, "retry", matches, Operation::Retry(retry))?;
+    let changes = &retried.performed.changes;
     let Changes { erased, scheduled, due_too_late, .. } = changes;
     let _warning = print::Last::new(|| {
         if *due_too_late > 0 {
-            warn_of_deadlines(*due_too_late, matches.get_flag("dry-run"));
+            warn_of_deadlines(*due_too_late, dry_run);
         }
     });
 
@@ -132,23 +124,13 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
     };
     let fields = json!({ "last_due_in_seconds": last_due, "scheduled": scheduled, "erased": erased });
     let exit = retried.report(why_left, sentences, fields);
-
-    let Some(retention) = outbox.config.retention else { return Ok(exit) };
-    if !reaches_back(&filter, retried.scope.began, retention) {
-        return Ok(exit);
+    if let Some(retention) = retried.performed.exceeded_retention {
+        print::error(format_args!(
+            "--since reaches back further than the retention of {}, so events of that period may have been deleted",
+            text::in_words(retention)
+        ));
     }
-    print::error(format_args!(
-        "--since reaches back further than the retention of {}, so events of that period may have been deleted",
-        text::in_words(retention)
-    ));
-    Ok(Exit::Incomplete)
-}
-
-/// Returns true if the filter asks for all events that were published in a period which began over `age` before `now`.
-fn reaches_back(filter: &Filter, now: f64, age: Duration) -> bool {
-    filter.statuses.contains(&Status::Published)
-        && filter.events.is_empty()
-        && filter.published_since.is_some_and(|since| since.epoch(now) < When::Ago(age).epoch(now))
+    Ok(exit)
 }
 
 /// Warns of events that will expire while they wait for their turn. The warning goes to standard error, so that it also

@@ -1,16 +1,13 @@
-//! The public methods with which an application finds and changes the events of an [`Outbox`]. Most methods only call
-//! the file that does the work.
+//! The public methods with which an application finds and counts the events of an [`Outbox`]. Most methods only call
+//! the file that does the work. The methods that change events are in `src/change`.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::backlog::{self, Backlog, ServerInfo, StatusCount, Unfinished};
-use super::change::{ChangeScope, Changes, NamedLeft, Purge, Retry, Skip};
 use super::facts::Facts;
-use super::filter::Filter;
-use super::list::{self, List, Listed, Listing};
+use super::list::{self, List, Listing};
 use super::show::{self, Show, Shown};
-use super::{BlockedKeys, OldSnapshot, PURGE_GRANT, blocked, named};
+use super::{BlockedKeys, OldSnapshot, blocked};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::Outbox;
@@ -52,120 +49,6 @@ impl Outbox {
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn head(&mut self, key: String) -> Result<Option<Shown>> {
         self.together(|outbox| show::head(outbox, key))
-    }
-}
-
-/// These methods change events in batches. If a batch fails, the earlier batches stay committed. Events that are
-/// written during a call are left alone.
-impl Outbox {
-    /// Makes events due again, at once or spread over time. The events become FAILED with a `fail_count` of 0, so
-    /// `min_age` and `max_age` do not apply to them. `last_error` records their previous status. An event that may
-    /// already have been delivered is sent as a possible duplicate. A SKIPPED event whose schedule is still in the
-    /// future becomes WAITING instead, and keeps that time.
-    ///
-    /// A second call leaves the retried events alone until a relay has tried them again, except that a call by id and
-    /// without a rate makes them due at once. To exclude those that were published again in the meantime, set
-    /// [`published_until`](super::Filter::published_until) to a time before the first call.
-    ///
-    /// After each batch, `should_continue` is called with the changes so far. If it returns false, the work stops.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be reached, returns an error, or does not have the table.
-    ///
-    /// Fails with [`Kind::Unchanged`](crate::error::Kind::Unchanged), after it has retried the others, if it has left a
-    /// selected event. Such an event is locked, kept by the table, erased or past its deadline, or was named and is
-    /// missing or does not match. The same error reports events that the rate makes due only after their deadline. A
-    /// dry run never fails in this way, and a stop at the limit or by the callback shows only in
-    /// [`Changes::stopped_at`].
-    pub fn retry(
-        &mut self,
-        retry: &Retry,
-        mut should_continue: impl FnMut(&Changes) -> bool,
-    ) -> Result<Changes> {
-        let is_done = |event: &Listed| Retry::is_done(&retry.filter, event);
-        let change = |outbox: &mut Self, scope| super::retry(outbox, retry, scope, &mut should_continue);
-        self.together(|outbox| outbox.change_all("retried", &retry.filter, retry.dry_run, is_done, change))
-    }
-
-    /// Marks WAITING, FAILED or DEAD events as SKIPPED. A SKIPPED event is not sent unless it is retried, and does not
-    /// block its ordering key. The time of the skip is stored in `available_at`, or in `last_retried_at` if the event
-    /// is scheduled for later.
-    ///
-    /// A message that was sent and never confirmed may still reach the consumer, even after its event is skipped.
-    ///
-    /// The events of an ordering key are skipped from the newest to the oldest. So a running relay may still send the
-    /// first of them, but none after one that was skipped. An event that is already SKIPPED is not changed again.
-    ///
-    /// After each batch, `should_continue` is called with the changes so far. If it returns false, the work stops.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be reached, returns an error, or does not have the table.
-    ///
-    /// Fails with [`Kind::Unchanged`](crate::error::Kind::Unchanged), after it has skipped the others, if it has left a
-    /// selected event. Such an event is being sent or is kept by the table, or was named and is missing, published or
-    /// does not match. A dry run never fails in this way, and a stop at the limit or by the callback shows only in
-    /// [`Changes::stopped_at`].
-    pub fn skip(
-        &mut self,
-        skip: &Skip,
-        mut should_continue: impl FnMut(&Changes) -> bool,
-    ) -> Result<Changes> {
-        let change = |outbox: &mut Self, scope| super::skip(outbox, skip, scope, &mut should_continue);
-        self.together(|outbox| {
-            outbox.change_all("skipped", &skip.filter, skip.dry_run, Skip::is_done, change)
-        })
-    }
-
-    /// Runs a retry or a skip with `change`, and fails if that leaves a selected event.
-    fn change_all(
-        &mut self,
-        verb: &str,
-        filter: &Filter,
-        dry_run: bool,
-        is_done: impl Fn(&Listed) -> bool,
-        change: impl FnOnce(&mut Self, ChangeScope) -> Result<Changes>,
-    ) -> Result<Changes> {
-        let scope = ChangeScope::begin(self, filter, None)?;
-        let rows = named::rows_of(self, &filter.events)?;
-        let changes = change(self, scope)?;
-        if dry_run {
-            return Ok(changes);
-        }
-
-        let mut left = NamedLeft::default();
-        if changes.stopped_at.is_none() {
-            left = changes.named_left(self, &BTreeSet::from_iter(rows.concat()), is_done)?;
-        }
-        let unknown = filter.events.iter().zip(&rows).filter(|(_, rows)| rows.is_empty());
-        left.missing.extend(unknown.map(|(event, _)| event.clone()));
-        changes.into_complete(verb, &left)
-    }
-
-    /// Deletes the events that were finished at least [`Purge::finished_before`] ago, the lowest ids first.
-    ///
-    /// The age of a PUBLISHED event is measured from `published_at`, and that of any other event from its latest
-    /// timestamp that lies in the past. The search may end after 5,000 consecutive rows that were created within
-    /// `finished_before`. A row that a foreign key or a trigger protects is [kept](Changes::kept), and the server's
-    /// first error for such a row is logged.
-    ///
-    /// After each batch, `should_continue` is called with the changes so far. If it returns false, the work stops. Any
-    /// number of purges may run at the same time.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be reached, returns an error, or does not have the table.
-    pub fn purge(
-        &mut self,
-        purge: &Purge,
-        mut should_continue: impl FnMut(&Changes) -> bool,
-    ) -> Result<Changes> {
-        let changes = self.together(|outbox| {
-            let scope = ChangeScope::begin(outbox, &purge.filter, Some(PURGE_GRANT))?;
-            super::purge(outbox, purge, scope, &mut should_continue)
-        })?;
-        if let Some(why) = &changes.why_kept {
-            log::warn!("{why}");
-        }
-        Ok(changes)
     }
 }
 

@@ -1,7 +1,5 @@
 //! The arguments and the results of retry, skip and purge.
 
-mod left;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -11,10 +9,9 @@ use super::published::id_range;
 use super::query::if_denied;
 use crate::error::{Error, Result};
 use crate::outbox::Outbox;
-pub(super) use left::NamedLeft;
 
 /// A report gives at most this many events as examples.
-pub(super) const EXAMPLES: usize = 10;
+pub(crate) const EXAMPLES: usize = 10;
 
 /// The statuses of the events that can be retried.
 pub(crate) const RETRYABLE: [Status; 5] =

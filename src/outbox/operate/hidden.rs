@@ -11,9 +11,13 @@ const WHAT: &str = "reading the table's policies";
 /// warning, even if they hide all, because the role may belong to a tenant that has no events.
 pub(crate) fn report_hidden_rows(outbox: &mut Outbox, commands: &'static [&'static str]) -> Result<()> {
     if may_hide_rows(outbox, commands)? {
-        log::warn!("row security may hide rows of table {} from this command", outbox.table());
+        warn_of_hidden_rows(outbox);
     }
     Ok(())
+}
+
+pub(crate) fn warn_of_hidden_rows(outbox: &Outbox) {
+    log::warn!("row security may hide rows of table {} from this command", outbox.table());
 }
 
 /// Returns whether the role's policies may hide rows. Fails if it has no policy for one of the SQL `commands`.

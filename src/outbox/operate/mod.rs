@@ -3,7 +3,7 @@
 //!
 //! If the process dies, the committed batches stay committed. Running the command again changes the remaining rows.
 //!
-//! `api.rs` lists the public methods.
+//! `api.rs` lists the public methods that only read, and `src/change` has the others.
 
 pub(crate) mod alert_facts;
 mod api;
@@ -41,9 +41,9 @@ pub use standing::{Moment, Standing};
 pub(super) use snapshots::read_holders;
 pub(crate) use {
     blocked::{DEPTH_MAX, KEYS_MAX, with_new_causes},
-    change::{ChangeScope, PURGEABLE, RETRYABLE, SKIPPABLE},
+    change::{ChangeScope, EXAMPLES, PURGEABLE, RETRYABLE, SKIPPABLE},
     edit::ShouldContinue,
-    hidden::{may_hide_rows, report_hidden_rows},
+    hidden::{may_hide_rows, report_hidden_rows, warn_of_hidden_rows},
     list::listed,
     purge::{PURGE_GRANT, purge, purge_by_retention},
     retry::{erased::erased_among, retry},
