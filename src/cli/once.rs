@@ -186,11 +186,6 @@ impl Once {
 }
 
 impl RunSummary {
-    /// Returns whether events were refused or may still be due.
-    fn leaves_work(&self) -> bool {
-        self.stopped || (self.at_bound && !self.drained) || self.has_stuck_rows || self.tally.leaves_work()
-    }
-
     fn ending(&self, grace: Duration) -> Ending {
         let error =
             self.backlog.as_ref().and_then(|backlog| backlog.as_ref().err()).or(self.unusable.as_ref());
@@ -202,7 +197,7 @@ impl RunSummary {
             _ if !self.ended => {
                 Ending { error: Some(Line::new(overdue(grace, self.stopped))), exit: Exit::Unavailable }
             }
-            _ if self.leaves_work() => Ending { error: None, exit: Exit::Incomplete },
+            _ if self.leaves_work => Ending { error: None, exit: Exit::Incomplete },
             _ => Ending { error: None, exit: Exit::Done },
         }
     }
@@ -239,7 +234,7 @@ impl RunSummary {
             "seconds": self.took.as_secs_f64(),
             "stopped": self.stopped,
             "limit": self.at_bound.then_some(limit),
-            "leaves_work": self.leaves_work(),
+            "leaves_work": self.leaves_work,
             "not_due": not_due,
             "not_due_more": backlog.map(|backlog| backlog.more),
             "error": error,
@@ -306,10 +301,7 @@ mod tests {
         let ended = || RunSummary { ended: true, ..RunSummary::default() };
         for (run, exit) in [
             (ended(), Exit::Done),
-            (RunSummary { at_bound: true, drained: true, ..ended() }, Exit::Done),
-            (RunSummary { at_bound: true, ..ended() }, Exit::Incomplete),
-            (RunSummary { stopped: true, ..ended() }, Exit::Incomplete),
-            (RunSummary { has_stuck_rows: true, ..ended() }, Exit::Incomplete),
+            (RunSummary { leaves_work: true, ..ended() }, Exit::Incomplete),
             (RunSummary::default(), Exit::Unavailable),
         ] {
             assert_eq!(run.ending(Duration::ZERO).exit, exit);

@@ -129,7 +129,12 @@ impl Tick {
     /// Returns whether no error, limit or stop has ended the work, and the tally [leaves no work](Tally::leaves_work).
     /// After [`Relay::drain`], this means that nothing is left to do for the events that were due.
     pub fn is_complete(&self) -> bool {
-        self.trouble.is_none() && !self.stopped && !self.more && !self.tally.leaves_work()
+        self.trouble.is_none() && !self.leaves_work()
+    }
+
+    /// Returns whether events were refused or may still be due, apart from those that an error has kept.
+    pub(crate) fn leaves_work(&self) -> bool {
+        self.stopped || self.more || self.tally.leaves_work()
     }
 
     fn has_trouble_at(&self, server: Server) -> bool {
@@ -197,6 +202,12 @@ impl Relay {
     /// Returns the object that moves rows from source tables into the outbox, or `None` if no source is configured.
     pub(crate) fn mover(&self) -> Option<&Mover> {
         if self.engine.config.sources.is_empty() { None } else { Some(&self.sources.mover) }
+    }
+
+    /// Returns why the last tick has left rows in a source. The error's kind is `Unpublished` if only some rows cannot
+    /// be moved.
+    pub(crate) fn source_error(&self) -> Option<Error> {
+        self.sources.error()
     }
 
     /// Registers an observer: a callback that receives every [`Happening`] of the relay, on the relay's thread. A relay

@@ -11,14 +11,14 @@ use crate::cli::progress::Count;
 use crate::config::Settings;
 use crate::diagnosis::events;
 use crate::error::finding::Finding;
-use crate::error::{Error, Result, Server, item};
+use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
 use crate::monitoring::Figures;
 use crate::outbox::operate::backlog::{are_many_scheduled, sample_backlog};
 use crate::outbox::operate::may_hide_rows;
 use crate::outbox::{Backlog, Outbox};
-use crate::relay::{Happening, Relay, Stop, Trouble};
-use crate::source::{Mover, grouped};
+use crate::relay::{Happening, Relay, Stop, Tick, Trouble};
+use crate::source::Mover;
 
 /// The results of a run so far. The relay's thread fills them in, and the main thread prints them.
 #[derive(Default)]
@@ -33,8 +33,8 @@ pub(super) struct RunSummary {
     pub(super) at_bound: bool,
     /// This is true if the run reached one of those two limits and then found that no more events are due.
     pub(super) drained: bool,
-    /// This is true if some rows of a source table cannot be moved to the outbox.
-    pub(super) has_stuck_rows: bool,
+    /// This is true if events were refused or may still be due, or if rows of a source cannot be moved.
+    pub(super) leaves_work: bool,
     pub(super) took: Duration,
     pub(super) trouble: Option<Trouble>,
     /// An error in the table's or a source's setup that keeps events from being sent, even though no SQL statement
@@ -90,7 +90,13 @@ pub(super) fn run(
     if run.ended {
         return Ok(Some(run));
     }
-    Ok((stopped || at_bound).then(|| RunSummary { stopped, at_bound, took: began.elapsed(), ..run }))
+    Ok((stopped || at_bound).then(|| RunSummary {
+        stopped,
+        at_bound,
+        leaves_work: true,
+        took: began.elapsed(),
+        ..run
+    }))
 }
 
 /// Locks the summary. Never hold the lock while waiting for a server, because the main thread needs it to exit on time.
@@ -111,9 +117,10 @@ fn relay(
     let mut relay = Relay::with(config).observed_by(observe(Arc::clone(run), count));
 
     let began = Instant::now();
-    let tick = relay.once(stop, options.max_duration, options.max_events);
+    let mut tick = relay.once(stop, options.max_duration, options.max_events);
     let mut trouble = tick.trouble.clone();
-    let of_sources = grouped(relay.mover().into_iter().flat_map(Mover::findings));
+    let source_error = relay.source_error();
+    let leaves_work = |tick: &Tick| tick.leaves_work() || source_error.is_some();
     let silent = std::mem::take(&mut lock(run).silent);
     *lock(run) = RunSummary {
         silent,
@@ -122,15 +129,18 @@ fn relay(
         stopped: tick.stopped,
         at_bound: tick.more,
         took: began.elapsed(),
-        trouble: tick.trouble,
-        unusable: of_sources.iter().find_map(Finding::to_error),
-        has_stuck_rows: of_sources.iter().any(|finding| finding.item == item::SOURCE),
+        trouble: trouble.clone(),
+        unusable: source_error.clone().filter(|error| error.kind() != Kind::Unpublished),
+        leaves_work: leaves_work(&tick),
         ..RunSummary::default()
     };
 
     let mut backlog = None;
     if trouble.is_none() && tick.more {
-        ask_if_drained(&mut relay, run);
+        tick.more = has_more(&mut relay);
+        let mut run = lock(run);
+        run.drained = !tick.more;
+        run.leaves_work = leaves_work(&tick);
     } else if trouble.is_none() && tick.tally.claimed == 0 && !tick.stopped {
         trouble = relay.probe_broker();
         lock(run).trouble.clone_from(&trouble);
@@ -138,7 +148,7 @@ fn relay(
     }
 
     if trouble.as_ref().is_none_or(|trouble| trouble.error.may_be_of_table()) && !stop.requested() {
-        inspect_table(&mut relay, trouble.as_ref(), &of_sources, run);
+        inspect_table(&mut relay, trouble.as_ref(), run);
     }
     if wants_figures && trouble.is_none_or(|trouble| trouble.error.server() == Server::Broker) {
         relay.outbox().together(|outbox| gather_figures(outbox, backlog, run));
@@ -160,12 +170,13 @@ fn observe(run: Arc<Mutex<RunSummary>>, count: Option<Arc<Count>>) -> impl FnMut
     }
 }
 
-/// Records whether a run that has reached its limit has also sent all that was due.
-fn ask_if_drained(relay: &mut Relay, run: &Mutex<RunSummary>) {
-    match relay.outbox().has_due() {
-        Ok(has_due) => lock(run).drained = !has_due && !relay.mover().is_some_and(Mover::has_more),
-        Err(error) => log::warn!("cannot tell whether more events are due: {error}"),
-    }
+/// Returns whether events may still be due after a run that has reached its limit.
+fn has_more(relay: &mut Relay) -> bool {
+    let has_due = relay.outbox().has_due().unwrap_or_else(|error| {
+        log::warn!("cannot tell whether more events are due: {error}");
+        true
+    });
+    has_due || relay.mover().is_some_and(Mover::has_more)
 }
 
 /// Counts the waiting events after a run in which none was due, records the counts and returns them.
@@ -194,13 +205,8 @@ fn read_backlog(
     Some(backlog)
 }
 
-/// Logs the problems of the table, and records the first problem of the table or a source that keeps events unsent.
-fn inspect_table(
-    relay: &mut Relay,
-    trouble: Option<&Trouble>,
-    of_sources: &[Finding],
-    run: &Mutex<RunSummary>,
-) {
+/// Logs the problems of the table, and records the first one that keeps events unsent.
+fn inspect_table(relay: &mut Relay, trouble: Option<&Trouble>, run: &Mutex<RunSummary>) {
     let findings = match relay.table_findings(trouble) {
         Ok(findings) => findings,
         Err(error) => {
@@ -220,7 +226,9 @@ fn inspect_table(
             finding.log();
         }
     }
-    lock(run).unusable = findings.iter().chain(of_sources).find_map(Finding::to_error);
+    if let Some(error) = findings.iter().find_map(Finding::to_error) {
+        lock(run).unusable = Some(error);
+    }
 }
 
 /// Records the figures for the metrics file. `backlog` saves a query if the run has already read it.
