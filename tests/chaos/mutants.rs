@@ -225,6 +225,8 @@ pub fn all(seed: u64) -> ExitCode {
             kinds: mutant.kinds.to_vec(),
             backlog_cuts: match mutant.name {
                 RESENDS_ALONE => vec![Cut::Reset; BACKLOG_CUTS],
+                // Such a cut drops messages that a relay has in flight, which random faults do only by chance.
+                DELETES_UNCONFIRMED => vec![Cut::Timeout],
                 BLAMES_SLOW_CONFIRMS => vec![Cut::Timeout; TIMEOUT_CUTS],
                 _ if mutant.breaks.is_empty() => vec![Cut::Reset, Cut::Timeout],
                 _ => Vec::new(),
