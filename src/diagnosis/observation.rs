@@ -88,8 +88,9 @@ impl Observation {
         }
 
         // The backlog is costly to read, but only it shows whether a key was released a moment ago.
-        let is_late = events.due.is_some_and(|wait| wait.time > self.late_after);
-        if self.backlog.is_none() && is_late && events.is_due_event_a_head {
+        let is_in_doubt =
+            events.is_due_event_a_head && events.due.is_some_and(|wait| wait.time > self.late_after);
+        if is_in_doubt && self.backlog.is_none() && depth.history.is_read(outbox.capabilities()?) {
             // An error is ignored, because the alert is then raised without that correction.
             self.backlog = sample_backlog(outbox).ok();
         }

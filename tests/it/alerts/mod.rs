@@ -10,6 +10,7 @@ mod readers;
 pub mod recipe;
 mod servers;
 mod sources;
+mod views;
 
 use serde_json::Value;
 

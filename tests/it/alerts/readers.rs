@@ -80,17 +80,20 @@ fn the_search_for_blocked_keys_reads_only_the_ends_of_a_long_series_of_reminders
 }
 
 #[test]
-fn status_and_check_do_not_call_a_key_late_that_was_just_released_on_a_busy_table() {
+fn no_command_calls_a_key_late_that_was_just_released_on_a_busy_table() {
     let mut world = World::new();
     world.configure("exchange = 'amq.topic'");
     write(&mut world, 1, "ordering_key, status, available_at", "'k', 'SKIPPED', now()");
     write(&mut world, 10_001, "status, published_at", "'PUBLISHED', now()");
     write(&mut world, 1, "ordering_key, created_at", "'k', now() - interval '20 hours 10 minutes'");
-    let call_it_late =
-        |world: &World| ["status", "check"].map(|it| printed(world, it).contains("has been due for 20h"));
-    assert_eq!(call_it_late(&world), [false, false]);
+    let call_it_late = |world: &World| {
+        ["status", "check", "alerts"].map(|it| {
+            world.outboxd(&[it, "--config", world.config_path()]).stdout.contains("has been due for 20h")
+        })
+    };
+    assert_eq!(call_it_late(&world), [false; 3]);
     world.sql("update event_outbox set available_at = null where id = 1");
-    assert_eq!(call_it_late(&world), [true, true]);
+    assert_eq!(call_it_late(&world), [true; 3]);
 }
 
 #[test]
