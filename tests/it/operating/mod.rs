@@ -26,6 +26,7 @@ mod skip;
 mod snapshots;
 mod underway;
 mod untouched;
+mod verdicts;
 mod warnings;
 
 use postgres::Client;
