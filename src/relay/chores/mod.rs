@@ -35,8 +35,10 @@ trait Chore {
     /// Returns the pause after a run, whether that has failed or not.
     fn pause(&self, settings: &Settings) -> Duration;
 
-    /// Logs the first of several failures in a row. Most chores log nothing, because a tick meets the same error.
-    fn log_failure(&self, _error: &Error) {}
+    /// Logs the first of several failures in a row. The default suits an error that a tick meets and reports too.
+    fn log_failure(&self, error: &Error) {
+        log::debug!("{error}");
+    }
 }
 
 /// The relay between two ticks.

@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use super::sources::with_source;
 use super::{run, write};
-use crate::harness::wait_until;
+use crate::harness::{Proc, wait_until};
 use crate::monitoring::{address, get};
-use crate::world::{DEADLINE, World};
+use crate::world::{DEADLINE, OUTBOXD, World};
 
 const MAN_PAGE: &str = include_str!("../../../packaging/man/outboxd-alerts.md");
 
@@ -103,6 +103,11 @@ fn this_file_accounts_for_every_alert_of_the_man_page() {
     );
     let others = NOT_RAISED_HERE.iter().flat_map(|(items, _)| *items).copied();
     assert_eq!(documented, RAISED.iter().map(|(item, _)| *item).chain(others).collect());
+
+    let refusal = Proc::run(OUTBOXD, &["alerts", "--alert-ignore", "nonsense"], &[], DEADLINE).stderr;
+    let (_, ignorable) = refusal.split_once("can be switched off: ").unwrap();
+    let ignorable = ignorable.split(" (").next().unwrap().split(", ");
+    assert_eq!(documented, ignorable.chain(["database", "broker", "queue"]).collect());
 }
 
 #[test]
