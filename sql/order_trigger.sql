@@ -67,13 +67,17 @@ end if;
 end;
 
 -- part: freezes_id
--- True if an update trigger puts the old id back, or raises an error and either compares the two ids or names the column
--- id. `code` is the trigger's definition and its function's body, in lower case and without white space.
-code !~ 'when[(]+(new|old)[.]id=(new|old)[.]id|idthenreturnnew' and (
+-- True if an update trigger seems to keep the id from changing. It does not if its condition or an early return lets a new id
+-- pass. It does if it puts the old id back, raises an error after a comparison of the two ids, or always raises one for an
+-- update of id. `code` is the trigger's definition and its function's body, in lower case, without comments or white space.
+code !~ '([^a-z0-9_]not[(](new|old)[.]idisdistinctfrom|(new|old)[.]id=)(new|old)[.]id[)].*executefunction'
+and code !~ '(new|old)[.]id(<>|!=|isdistinctfrom)(new|old)[.]idthenreturnnew'
+and (
     code ~ 'new[.]id[:]*=old[.]id;'
     or code ~ 'raise(exception|using|sqlstate|'')' and (
-        attnum is not null
+        attnum is not null and code ~ 'beginraise'
         or code ~ '(new|old)[.]id([,)][a-z0-9_.,)]*)*(<>|!=|isdistinctfrom)[a-z0-9_.,(]*(new|old)[.]id'
+        or code ~ '(new|old)[.]id=(new|old)[.]idthenreturnnew'
     )
 )
 
@@ -164,9 +168,8 @@ cross join lateral (
             'let that trigger accept a new id, for example with the condition WHEN (new.id = old.id)', null
         from pg_trigger
         join pg_proc on pg_proc.oid = tgfoid
-        cross join translate(
-            lower(concat(pg_get_triggerdef(pg_trigger.oid), prosrc)), concat(' "', chr(9), chr(10), chr(13)), ''
-        ) as code
+        cross join concat(pg_get_triggerdef(pg_trigger.oid), regexp_replace(prosrc, '-{2}.*$', '', 'gn')) as source
+        cross join translate(lower(source), concat(' "', chr(9), chr(10), chr(13)), '') as code
         left join pg_attribute on attrelid = tgrelid and attname = 'id' and attnum = any(tgattr)
         where tgrelid = relation.oid and tgtype & 16 <> 0 and tgenabled <> 'D' and not tgisinternal
             and (tgattr = '' or attnum is not null) and {freezes_id}
