@@ -33,7 +33,7 @@ declare
         -- The server writes bytes like this when it casts them to text.
         when pg_typeof(payload) = 'text'::regtype and starts_with(payload::text, chr(92) || 'x')
             and rtrim(substr(payload::text, 3), '0123456789abcdef') = ''
-            and coalesce(headers ->> 'x-outboxd-content-type', '') !~* '^text/(?!.*json)'
+            and coalesce(headers ->> 'x-outboxd-content-type', '') !~* '^text/(?!([^;]*[+])?json *(;|$))'
             then 'payload is bytes that were cast to hexadecimal text; pass a string, use a bytea column, or for such a text set the content type text/plain'
         when octet_length(ordering_key) > 1024 then 'ordering_key has more than 1024 bytes'
         when jsonb_typeof(headers) <> 'object' then 'headers is not an object'

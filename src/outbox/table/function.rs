@@ -21,7 +21,7 @@ pub(super) const FINGERPRINTS: [&str; 9] = [
     "3f46003ef94a3d5e", // 0013_append
     "2553d3fde05278ad", // 0015_append
     "bd94d45cbab9ed58", // 0018_append
-    "3be5b18c00bbd186", // 0021_append
+    "1c94c508c7b1a961", // 0021_append
     "09436e80d7dcb87d", // 0022_order_at_commit
 ];
 

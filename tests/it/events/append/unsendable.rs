@@ -79,7 +79,7 @@ fn bytes_that_were_cast_to_text_are_refused_unless_a_content_type_says_that_the_
         (r"\x7b7d", Some("application/cloudevents+json; charset=utf-8"), false),
         (r"\x089601", Some("application/x-protobuf"), false),
         (r"\x7b7d", Some("text/json"), false),
-        (r"\x7b7d", Some("Text/Plain"), true),
+        (r"\x7b7d", Some("Text/Plain; name=a.json"), true),
         (r"\x7b is a brace", None, true),
         (r#""\\x7b7d""#, None, true),
     ] {
