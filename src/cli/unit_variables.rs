@@ -115,9 +115,8 @@ impl OwnSettings<'_> {
             None if name == "PGOPTIONS" => value.contains("search_path"),
             // A user who gives a URL, such as that of the table's owner, has chosen the server and the role.
             None if self.overrides("database_url") => false,
-            None => {
-                name == "PGHOSTADDR" || LIBPQ_VARIABLES.contains(&name) || DEMANDING_VARIABLES.contains(&name)
-            }
+            None if DEMANDING_VARIABLES.contains(&name) => !["disable", "allow", "prefer"].contains(&value),
+            None => name == "PGHOSTADDR" || LIBPQ_VARIABLES.contains(&name),
         }
     }
 }

@@ -185,6 +185,7 @@ fn a_variable_of_the_service_stops_only_the_commands_that_would_change_events_wi
         ("PGOPTIONS=-csearch_path=mails", "skip --all", 78),
         ("OUTBOXD_RETENTION=365d", "purge", 78),
         ("PGSSLMODE=require", "skip --all", 78),
+        ("PGSSLMODE=disable", "purge", 0),
         ("OUTBOXD_RETENTION=365d", "purge --older-than 90d", 0),
         ("OUTBOXD_TABLE=mails", "list", 0),
         ("OUTBOXD_TABLE=mails", "purge --table event_outbox", 0),
