@@ -11,7 +11,9 @@ use crate::error::Result;
 use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::outbox::inspect::Peers;
+use crate::outbox::operate::alert_facts::History;
 use crate::outbox::operate::backlog::{backoff_end, has_finished_before, sample_backlog};
+use crate::outbox::operate::erase;
 use crate::outbox::operate::refusals::Refusals;
 use crate::outbox::{Backlog, BlockedKeys, Outbox};
 use crate::publisher;
@@ -32,9 +34,8 @@ pub(super) fn check(
     could_send: bool,
 ) -> Vec<Finding> {
     peers::doubt_max_failures(outbox, peers);
-    let mut seen = Observation { late_after: alerts::usually_late_after(settings), ..Observation::default() };
     let failed = |error| vec![database::failed(ITEM, &error)];
-    let of_backlog = of_backlog(outbox, settings, &mut seen, could_send).unwrap_or_else(failed);
+    let of_backlog = of_backlog(outbox, settings, could_send).unwrap_or_else(failed);
     let as_warning = |finding: Finding| match finding.state {
         State::Ok => finding,
         _ => Finding { item: ITEM, state: State::Warning, ..finding },
@@ -42,27 +43,31 @@ pub(super) fn check(
 
     let mut findings = Vec::from_iter(of_backlog.into_iter().map(as_warning));
     findings.extend(outlived_retention(outbox, settings));
-    let table = &settings.database.table;
-    findings.extend(seen.unerased.map(|unerased| secrets::finding(&unerased, seen.late_after, table)));
+    let late_after = alerts::usually_late_after(settings);
+    findings.extend(match erase::unerased(outbox, late_after, History::Long) {
+        Ok(unerased) => {
+            unerased.map(|unerased| secrets::finding(&unerased, late_after, &settings.database.table))
+        }
+        Err(error) => Some(database::unchecked(secrets::ITEM, &error)),
+    });
     findings
 }
 
-fn of_backlog(
-    outbox: &mut Outbox,
-    settings: &Settings,
-    seen: &mut Observation,
-    could_send: bool,
-) -> Result<Vec<Finding>> {
+fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Result<Vec<Finding>> {
     let table = &settings.database.table;
     let backlog = sample_backlog(outbox)?;
     let keys = outbox.blocked_keys()?;
-    seen.counts = Some(outbox.unfinished()?);
-    seen.backlog = Some(backlog.clone());
+    let mut seen = Observation {
+        late_after: alerts::usually_late_after(settings),
+        counts: Some(outbox.unfinished()?),
+        backlog: Some(backlog.clone()),
+        ..Observation::default()
+    };
     seen.complete(outbox, Depth::CHECK)?;
 
-    let mut alerts = alerts::of(seen, settings);
-    // `check` reports these two apart from the backlog.
-    alerts.retain(|alert| ![alerts::ROW_SECURITY, secrets::ITEM].contains(&alert.item));
+    let mut alerts = alerts::of(&seen, settings);
+    // The check of the table has reported row security.
+    alerts.retain(|alert| alert.item != alerts::ROW_SECURITY);
     let (overdue, mut findings): (Vec<_>, Vec<_>) =
         alerts.into_iter().partition(|alert| alert.item == alerts::DUE);
 

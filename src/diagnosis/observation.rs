@@ -21,7 +21,7 @@ use crate::source::{Counting, Survey};
 #[derive(Clone, Copy)]
 pub(crate) struct Depth {
     history: History,
-    /// If this is false, only the events are read, and not the server, the catalog or other tables.
+    /// If this is false, only the events are read, and not their headers, the server, the catalog or other tables.
     reads_set_up: bool,
 }
 
@@ -71,9 +71,8 @@ impl Observation {
             }
         }
         self.read_events(outbox, depth)?;
-        self.unerased = erase::unerased(outbox, self.late_after, depth.history)?;
         if depth.reads_set_up {
-            self.read_set_up(outbox)?;
+            self.read_set_up(outbox, depth.history)?;
         }
         Ok(())
     }
@@ -101,7 +100,8 @@ impl Observation {
         Ok(())
     }
 
-    fn read_set_up(&mut self, outbox: &mut Outbox) -> Result<()> {
+    fn read_set_up(&mut self, outbox: &mut Outbox, history: History) -> Result<()> {
+        self.unerased = erase::unerased(outbox, self.late_after, history)?;
         let open = protect::open_to_visitors(outbox)?;
         self.of_table = order::errors(outbox)?;
         self.of_table.extend(open);

@@ -34,9 +34,10 @@ const RAISED: [(&str, &str); 14] = [
 const NOT_IN_CHECK: [(&[&str], &str); 1] = [(&["due"], "an error of check already explains why events wait")];
 
 /// The status page leaves out these alerts, for this reason.
-const NOT_ON_THE_PAGE: [(&[&str], &str); 3] = [
+const NOT_ON_THE_PAGE: [(&[&str], &str); 4] = [
     (&["expired", "unknown_status"], "a relay must not read the history twice a minute"),
     (&["order", "grants", "other_outbox"], "a relay must not search the catalog twice a minute"),
+    (&["unerased"], "a relay must not read the headers twice a minute, and logs it if it cannot erase"),
     (&["read_only"], "the relay's own poll fails, and the page shows that"),
 ];
 
