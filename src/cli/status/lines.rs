@@ -42,7 +42,7 @@ impl Overview {
             lines.extend(seen.unattended.as_ref().map(urgent));
         }
         lines.extend(seen.alerts.iter().map(alert_line));
-        lines.extend(part_lines("alerts", &seen.alerts_read, |()| Vec::new()));
+        lines.extend(part_lines("some alerts", &seen.alerts_read, |()| Vec::new()));
         lines
     }
 

@@ -83,7 +83,7 @@ struct Counts {
 /// Prints the status. The exit code comes from the first outage found, in this order: database, broker, sources.
 pub(crate) fn status(config: Settings, format: Format, history: History) -> Exit {
     let min_age = humantime::format_duration(config.min_age).to_string();
-    let status = read_overview(&config, history);
+    let status = read_overview(&config, format, history);
     match format {
         Format::Text => print::lines(status.lines(&min_age)),
         Format::Json => print::line(status.json()),
@@ -91,7 +91,7 @@ pub(crate) fn status(config: Settings, format: Format, history: History) -> Exit
     status.first_outage().map_or(Exit::Done, |error| error.kind().into())
 }
 
-fn read_overview(config: &Settings, history: History) -> Overview {
+fn read_overview(config: &Settings, format: Format, history: History) -> Overview {
     let broker = Session::with(config).map(|mut session| {
         let connected_to = session.connected_to.clone();
         let seen = BrokerView {
@@ -103,8 +103,8 @@ fn read_overview(config: &Settings, history: History) -> Overview {
         session.close(CLOSE_MAX);
         seen
     });
-    let database =
-        Outbox::with(config).together(|outbox| read_database(outbox, config, broker.as_ref().ok(), history));
+    let database = Outbox::with(config)
+        .together(|outbox| read_database(outbox, config, broker.as_ref().ok(), format, history));
     Overview {
         table: config.database.table.clone(),
         database_address: config.database.describe(),
@@ -118,6 +118,7 @@ fn read_database(
     outbox: &mut Outbox,
     config: &Settings,
     broker: Option<&BrokerView>,
+    format: Format,
     history: History,
 ) -> Result<DatabaseView> {
     let server = outbox.server()?;
@@ -164,7 +165,11 @@ fn read_database(
         ..Observation::default()
     };
     let depth = if history == History::Counted { Depth::STATUS } else { Depth::STATUS_WITHOUT_HISTORY };
-    let alerts_read = seen.complete(outbox, depth);
+    let alerts_read = match format {
+        Format::Text => seen.complete(outbox, depth),
+        // The JSON has no alerts.
+        Format::Json => Ok(()),
+    };
     let mut alerts = alerts::of(&seen, config);
     alerts.retain(|alert| ![alerts::ROW_SECURITY, item::SOURCE].contains(&alert.item));
 
