@@ -105,6 +105,9 @@ fn change_all(
     let events = &change.operation.filter().events;
     let rows = named::rows_of(outbox, events)?;
     let mut performed = change.perform(outbox, rows.concat().into_iter().collect(), should_continue)?;
+    if let Some(error) = performed.source_error {
+        return Err(error);
+    }
     // The caller has asked for the stop, and so knows that named events may be left.
     if performed.changes.stopped_at.is_some() {
         performed.undone.clear();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Change, Operation};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::outbox::operate::{EXAMPLES, listed};
 use crate::outbox::{Changes, Filter, Listed, Outbox, Reference, Retry, Shown, Skip, Status, When};
 use crate::source::{self, Counting};
@@ -27,6 +27,8 @@ pub(crate) struct Performed {
     pub(crate) head: Option<Shown>,
     /// A sentence for each source with pending rows that a skip would select once they are in the outbox.
     pub(crate) in_sources: Vec<String>,
+    /// The error that has kept the sources from being read. The counts hold all the same.
+    pub(crate) source_error: Option<Error>,
 }
 
 impl Performed {
@@ -59,7 +61,10 @@ impl Performed {
                     performed.head = outbox.head(key.clone())?;
                 }
             }
-            Operation::Skip(skip) => performed.in_sources = rows_in_sources(outbox, &skip.filter)?,
+            Operation::Skip(skip) => match rows_in_sources(outbox, &skip.filter) {
+                Ok(sentences) => performed.in_sources = sentences,
+                Err(error) => performed.source_error = Some(error),
+            },
             Operation::Purge(_) | Operation::PurgeByRetention(_) => {}
         }
         Ok(performed)

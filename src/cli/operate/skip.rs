@@ -78,7 +78,10 @@ pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
     for sentence in &skipped.performed.in_sources {
         print::error(sentence);
     }
-    Ok(exit)
+    match skipped.performed.source_error {
+        Some(error) => Err(error),
+        None => Ok(exit),
+    }
 }
 
 /// Returns the sentence that says which event `--head` has skipped, or why it has skipped none.
