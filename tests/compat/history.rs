@@ -1,4 +1,5 @@
-//! Builds the relay of the last release from the git history, with the dependencies that were compiled for the tests.
+//! Builds the relay of the last release from the git history. It shares the dependencies that were compiled for the tests,
+//! as far as it has the same.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,13 +21,12 @@ fn relay(commit: &str) -> PathBuf {
     check_out(commit, &folder);
     // The build gets its own version. With today's version, its library would overwrite today's in the target folder.
     let version = format!("0.0.0-{commit}");
-    let manifest = fs::read_to_string(Path::new(ROOT).join("Cargo.toml")).unwrap();
-    let manifest = manifest.replacen(env!("CARGO_PKG_VERSION"), &version, 1);
+    let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
+    let manifest = manifest.replacen(LAST_RELEASE.version, &version, 1);
     let (package, _targets) = manifest.split_once("\n[[").unwrap();
     // The relay is built as an example, because an example's dependencies have the same features as the tests'.
     let example = format!("[[example]]\nname = \"{name}\"\npath = \"src/main.rs\"");
     fs::write(folder.join("Cargo.toml"), format!("{package}\n{example}\n[workspace]\n")).unwrap();
-    fs::copy(Path::new(ROOT).join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
     build_example(&folder, &name);
     let program = target().join("debug/examples").join(name);
     assert_eq!(run(Command::new(&program).arg("--version")), Ok(format!("outboxd {version}\n")));
