@@ -8,7 +8,6 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::inspect::Peers;
 use crate::outbox::operate::alert_facts::{AlertFacts, History};
-use crate::outbox::operate::backlog::sample_backlog;
 use crate::outbox::operate::erase::{self, Unerased};
 use crate::outbox::operate::facts::Facts;
 use crate::outbox::read_only::read_only_scope;
@@ -79,22 +78,11 @@ impl Observation {
 
     fn read_events(&mut self, outbox: &mut Outbox, depth: Depth) -> Result<()> {
         self.events.dead = self.counts.map_or(0, |counts| counts.dead);
-        let mut events = AlertFacts::read(outbox, depth.history, self.counts)?;
+        let events = AlertFacts::read(outbox, depth.history, self.counts, self.backlog.as_ref())?;
         // If row security hides all rows, the table only looks empty.
         if let (Some(error), true) = (events.hidden.as_ref().and_then(Finding::to_error), depth.reads_set_up)
         {
             return Err(error);
-        }
-
-        // The backlog is costly to read, but only it shows whether a key was released a moment ago.
-        let is_in_doubt =
-            events.is_due_event_a_head && events.due.is_some_and(|wait| wait.time > self.late_after);
-        if is_in_doubt && self.backlog.is_none() && depth.history.is_read(outbox.capabilities()?) {
-            // An error is ignored, because the alert is then raised without that correction.
-            self.backlog = sample_backlog(outbox).ok();
-        }
-        if let Some(backlog) = &self.backlog {
-            events.correct_by(backlog);
         }
         self.events = events;
         Ok(())

@@ -1,7 +1,7 @@
 //! Reads the facts about the outbox from which `diagnosis::alerts` judges it. This file only reads, and each query
 //! reads a limited number of rows.
 
-use super::backlog::{Backlog, DUE_MIN, Unfinished, Wait, heads_due_for};
+use super::backlog::{Backlog, DUE_MIN, HEAD_BEFORE_ROWS, Unfinished, Wait, heads_due_for};
 use super::facts::Facts;
 use super::query::{Fields, Query};
 use crate::error::Result;
@@ -54,9 +54,6 @@ pub(crate) struct AlertFacts {
     pub(crate) erased: u64,
     /// The event that could be sent, and has been due for the longest time.
     pub(crate) due: Option<Wait>,
-    /// This is true if that event is the first of its key, so that its wait may include a time in which the key was
-    /// blocked.
-    pub(crate) is_due_event_a_head: bool,
     /// The event that has been due for the longest time behind a DEAD or scheduled event of its key.
     pub(crate) held_back: Option<Wait>,
     /// The oldest event that was nacked, or has failed more than once, and is still unfinished.
@@ -90,8 +87,13 @@ impl Strays {
 
 impl AlertFacts {
     /// Reads the facts about the unfinished and DEAD events, and about as many finished ones as `history` allows.
-    /// `counts` saves queries if the caller has counted the events.
-    pub(crate) fn read(outbox: &mut Outbox, history: History, counts: Option<Unfinished>) -> Result<Self> {
+    /// The caller passes the `counts` and the `backlog` if it has read them.
+    pub(crate) fn read(
+        outbox: &mut Outbox,
+        history: History,
+        counts: Option<Unfinished>,
+        backlog: Option<&Backlog>,
+    ) -> Result<Self> {
         let mut facts = Self { hidden: hidden(outbox)?, ..Self::default() };
         if counts != Some(Unfinished::NONE) {
             let query =
@@ -102,7 +104,7 @@ impl AlertFacts {
             facts.more_dead = counts.is_none() && row.get("more")?;
             let rows_max = if history == History::Long { STRAYS_ROWS } else { SAMPLE_ROWS };
             facts.future = strays(outbox, sql::alerts::FUTURE, rows_max)?;
-            facts.read_waits(outbox)?;
+            facts.read_waits(outbox, backlog)?;
         }
         if let Some(counts) = counts {
             facts.dead = counts.dead;
@@ -123,15 +125,7 @@ impl AlertFacts {
         Ok(facts)
     }
 
-    /// Corrects these facts by a look at the whole backlog, which searches further back for the time at which a key was
-    /// released.
-    pub(crate) fn correct_by(&mut self, backlog: &Backlog) {
-        if let (Some(due), false) = (&mut self.due, backlog.more) {
-            due.time = due.time.min(backlog.oldest_due.unwrap_or_default());
-        }
-    }
-
-    fn read_waits(&mut self, outbox: &mut Outbox) -> Result<()> {
+    fn read_waits(&mut self, outbox: &mut Outbox, backlog: Option<&Backlog>) -> Result<()> {
         let query = |reads_texts: bool| {
             let parameters = values![reads_texts, in_doubt = IN_DOUBT_MARKS.to_vec(), rows_max = SAMPLE_ROWS];
             Query::new("looking for late events", sql::alerts::WAITS, parameters)
@@ -152,13 +146,17 @@ impl AlertFacts {
 
         // The wait of a key's first event includes the time for which the key was blocked. Subtracting that time needs
         // a read of finished rows, which a short wait is not worth, and which costs too much with partitions.
+        // A backlog that was read has searched further back already, and corrects the result below.
+        let before_max = if backlog.is_some() { HISTORY_ROWS } else { HEAD_BEFORE_ROWS };
         if let Some(first) = head {
             if first.time > DUE_MIN && History::IfCheap.is_read(outbox.capabilities()?) {
-                head = heads_due_for(outbox, first.row, HISTORY_ROWS, SAMPLE_ROWS)?.or(head);
+                head = heads_due_for(outbox, first.row, before_max, SAMPLE_ROWS)?.or(head);
             }
         }
-        self.is_due_event_a_head = head > self.due;
         self.due = self.due.max(head);
+        if let (Some(due), Some(Backlog { more: false, oldest_due, .. })) = (&mut self.due, backlog) {
+            due.time = due.time.min(oldest_due.unwrap_or_default());
+        }
         Ok(())
     }
 }

@@ -76,7 +76,7 @@ impl Backlog {
 const SAMPLE_END_ROWS: i64 = 100_000;
 
 /// The search for the finished event that blocked a key covers this many rows before the key's first unfinished event.
-const HEAD_BEFORE_ROWS: i64 = 250_000;
+pub(super) const HEAD_BEFORE_ROWS: i64 = 250_000;
 
 /// The search for another key that has been due for longer covers this many rows after the first unfinished event of
 /// the key that seems oldest.
