@@ -68,16 +68,16 @@ end;
 
 -- part: freezes_id
 -- True if an update trigger seems to keep the id from changing. It does not if its condition or an early return lets a new id
--- pass. It does if it puts the old id back, raises an error after a comparison of the two ids, or always raises one for an
+-- pass. It does if it puts the old id back, raises an error after a comparison of the two ids, or raises one for an
 -- update of id. `code` is the trigger's definition and its function's body, in lower case, without comments or white space.
-code !~ '([^a-z0-9_]not[(](new|old)[.]idisdistinctfrom|(new|old)[.]id=)(new|old)[.]id[)].*executefunction'
+code !~ '([^a-z0-9_]not[(](new|old)[.]idisdistinctfrom|(?<!not[(]+)(new|old)[.]id=)(new|old)[.]id[)].*executefunction'
 and code !~ '(new|old)[.]id(<>|!=|isdistinctfrom)(new|old)[.]idthenreturnnew'
 and (
     code ~ 'new[.]id[:]*=old[.]id;'
     or code ~ 'raise(exception|using|sqlstate|'')' and (
-        attnum is not null and code ~ 'beginraise'
+        attnum is not null and (tgattr[1] is null or code ~ 'beginraise')
         or code ~ '(new|old)[.]id([,)][a-z0-9_.,)]*)*(<>|!=|isdistinctfrom)[a-z0-9_.,(]*(new|old)[.]id'
-        or code ~ '(new|old)[.]id=(new|old)[.]idthenreturnnew'
+        or code ~ '(new|old)[.]id(=|isnotdistinctfrom)(new|old)[.]id[^;]*thenreturnnew;(endif;|else)raise'
     )
 )
 
