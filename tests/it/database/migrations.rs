@@ -50,8 +50,9 @@ fn an_open_claim_is_settled_while_the_next_claim_waits_for_a_lock() {
     world.insert_many(&queue, 20);
     let draining = thread::spawn(move || relay.tick(&Stop::new()));
     let waiting_since = |world: &mut World| -> Option<String> {
-        let sql = "select query_start::text from pg_stat_activity
-            where datname = current_database() and wait_event = 'advisory'";
+        // A session that waits for a lock has no wait_event while it is awake, as for the check for a deadlock.
+        let sql = "select query_start::text from pg_stat_activity join pg_locks using (pid)
+            where datname = current_database() and locktype = 'advisory' and not granted";
         world.client.query_opt(sql, &[]).unwrap().map(|row| row.get(0))
     };
     let since = wait_until("the second claim waits", DEADLINE, || waiting_since(&mut world));
