@@ -108,7 +108,7 @@ fn change_all(
     if let Some(error) = performed.source_error {
         return Err(error);
     }
-    // The caller has asked for the stop, and so knows that named events may be left.
+    // A stop at the limit or by the callback is no error, so the named events that it has left are none either.
     if performed.changes.stopped_at.is_some() {
         performed.undone.clear();
         performed.missing.clear();

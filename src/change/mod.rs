@@ -1,5 +1,5 @@
-//! Performs a retry, a skip or a purge, and says what is left. The commands and the public methods both use this
-//! module, so a rule that is written here holds for both. `outbox/operate` changes the rows.
+//! Performs a retry, a skip or a purge for the commands and the public methods, and says what is left.
+//! `outbox/operate` changes the rows.
 
 mod api;
 mod left;

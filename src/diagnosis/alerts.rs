@@ -1,5 +1,5 @@
 //! Decides what is urgent: the problems with the outbox, its sources and its relays that need a person now. `outboxd
-//! alerts`, `status`, `check` and the status page all show these findings. This file does no I/O.
+//! alerts`, `status`, `check` and the status page show these findings. This file does no I/O.
 //!
 //! People switch off an alarm that is often wrong. So a state that passes by itself, such as a first back-off, raises
 //! no alert. The findings are errors, and their items are listed in the man page of `outboxd alerts`.

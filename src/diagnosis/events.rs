@@ -24,9 +24,9 @@ const ITEM: &str = "events";
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Returns the findings of `check` about the events. Only a secret that is not erased is an error, because none of them
-/// keeps a relay from sending. `could_send` is true if the other checks found nothing that would stop a relay. `peers`
-/// must have been compared with the routes of `settings`.
+/// Returns the findings of `check` about the events. They are warnings at most, because none keeps a relay from
+/// sending, except that a secret event which is not erased is an error. `could_send` is true if the other checks found
+/// nothing that would stop a relay. `peers` must have been compared with the routes of `settings`.
 pub(super) fn check(
     outbox: &mut Outbox,
     settings: &Settings,

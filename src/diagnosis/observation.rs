@@ -61,7 +61,7 @@ pub(crate) struct Observation {
 }
 
 impl Observation {
-    /// Reads the facts down to `depth`. After an error, the facts that were read before it still hold.
+    /// Reads the facts that `depth` asks for. After an error, the facts that were read before it still hold.
     pub(crate) fn complete(&mut self, outbox: &mut Outbox, depth: Depth) -> Result<()> {
         if depth.reads_set_up {
             self.is_standby = Facts::of(outbox, "looking at the server")?.is_standby;

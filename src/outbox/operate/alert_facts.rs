@@ -60,7 +60,7 @@ pub(crate) struct AlertFacts {
     pub(crate) refused: Option<Wait>,
     /// The newest unfinished events that are dated over a minute ahead.
     pub(crate) future: Strays,
-    /// The newest rows that have no known status. This and the next three need some [`History`].
+    /// The newest rows that have no known status. With [`History::None`], this and the next three stay empty.
     pub(crate) without_status: Strays,
     /// The number of events that have expired within the last hour.
     pub(crate) expired: u64,
@@ -86,7 +86,7 @@ impl Strays {
 }
 
 impl AlertFacts {
-    /// Reads the facts about the unfinished and DEAD events, and about as many finished ones as `history` allows.
+    /// Reads the facts about the unfinished and DEAD events. `history` says whether finished events are read too.
     /// The caller passes the `counts` and the `backlog` if it has read them.
     pub(crate) fn read(
         outbox: &mut Outbox,
@@ -146,7 +146,7 @@ impl AlertFacts {
 
         // The wait of a key's first event includes the time for which the key was blocked. Subtracting that time needs
         // a read of finished rows, which a short wait is not worth, and which costs too much with partitions.
-        // A backlog that was read has searched further back already, and corrects the result below.
+        // The read of a backlog has made the long search already, and its result replaces a longer wait below.
         let before_max = if backlog.is_some() { HISTORY_ROWS } else { HEAD_BEFORE_ROWS };
         if let Some(first) = head {
             if first.time > DUE_MIN && History::IfCheap.is_read(outbox.capabilities()?) {
