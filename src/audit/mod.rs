@@ -4,7 +4,8 @@ mod evidence;
 mod reader;
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::config::{Database, Settings};
 use crate::error::{Error, Kind, Result};
@@ -26,6 +27,14 @@ const WHAT: &str = "auditing events";
 
 /// An audit keeps at most this many examples of the type and routing key of undecided events.
 const EXAMPLES: usize = 3;
+
+/// The caller is given at most this many missing events at a time.
+const MISSING_MAX: usize = 1_000;
+
+/// A page of the inbox has a number of rows in this range, and as many as are likely to take `PAGE_TIME`. Large pages save
+/// round trips. But each row is looked up in the outbox, which may take a read from the disk.
+const INBOX_PAGE_ROWS: RangeInclusive<f64> = 2_000.0..=10_000.0;
+const PAGE_TIME: Duration = Duration::from_secs(1);
 
 /// The end of the year 9999, in seconds since 1970.
 const TIME_MAX: f64 = 253_402_300_799.0;
@@ -223,8 +232,8 @@ impl Audited {
 impl Outbox {
     /// Finds the PUBLISHED events that a consumer's [inbox](crate::inbox) does not have, in id order. It locks no row.
     ///
-    /// After each page, `should_continue` is called with that page's missing events (at most 1,000) and the counts so
-    /// far. If it returns false, the audit ends.
+    /// At least once for each page of the table, `should_continue` is called with the next missing events (at most
+    /// 1,000) and the counts so far. If it returns false, the audit ends.
     ///
     /// That no event is listed does not mean that none is lost, so check [`Audited::is_clean`].
     ///
@@ -282,12 +291,16 @@ fn run(
         });
         let Some(mut rows) = page? else { break };
         rows.retain(|row| evidence.is_selected(&row.publication));
-        let handled = inbox.handled(rows.iter().map(|row| row.event.event_id.clone()).collect())?;
-        if handled.len() < rows.len() {
-            // The inbox may have been purged since the last page, which would make handled events look missing.
-            evidence.purged = inbox.purged()?;
-            audited.known_since = time(evidence.since());
-        }
+        let event_ids = rows.iter().map(|row| row.event.event_id.clone()).collect();
+        let handled = inbox.together(|inbox| {
+            let handled = inbox.handled(event_ids)?;
+            if handled.len() < rows.len() {
+                // The inbox may have been purged since the last page, which would make handled events look missing.
+                evidence.purged = inbox.purged()?;
+                audited.known_since = time(evidence.since());
+            }
+            Ok(handled)
+        })?;
 
         let mut missing = Vec::new();
         let mut limited_at = None;
@@ -300,6 +313,12 @@ fn run(
                 if audit.limit.is_some_and(|limit| audited.missing >= limit) {
                     limited_at = Some(publication.id);
                     break;
+                }
+                if missing.len() == MISSING_MAX {
+                    audited.next_after = Some(publication.id);
+                    if !should_continue(&std::mem::take(&mut missing), &audited) {
+                        return Ok(audited);
+                    }
                 }
             }
         }
@@ -318,8 +337,11 @@ fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64)
     let kept_since = audit.filter.published_since.is_none().then_some(now - KEPT_SECONDS);
     let mut evidence = Evidence::new(&audit.filter.event_types, &audit.routing_keys, kept_since);
     evidence.purged = inbox.purged()?;
+    let (rows_min, rows_max) = INBOX_PAGE_ROWS.into_inner();
+    let mut page_rows = rows_min;
     loop {
-        let page = inbox.next_page()?;
+        let began = Instant::now();
+        let page = inbox.next_page(page_rows as i64)?;
         if page.is_empty() {
             return Ok(evidence);
         }
@@ -339,6 +361,7 @@ fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64)
                 return Err(audit.refusal(&many, "--type and --routing-key"));
             }
         }
+        page_rows = (page_rows * PAGE_TIME.div_duration_f64(began.elapsed())).clamp(rows_min, rows_max);
     }
 }
 

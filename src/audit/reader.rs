@@ -23,9 +23,6 @@ const WHAT: &str = "reading event_inbox";
 
 const GRANT: &str = "the role needs these privileges: grant select on event_inbox, event_inbox_purged";
 
-/// One query reads at most this many inbox rows.
-const PAGE_ROWS: i64 = 2_000;
-
 pub(super) struct InboxReader<'a> {
     session: DatabaseSession,
     audit: &'a Audit,
@@ -47,13 +44,14 @@ impl<'a> InboxReader<'a> {
         let mut reader =
             Self { session, audit, address, skew: 0.0, records_purges: false, after: String::new() };
 
-        let state =
-            Fields(reader.in_transaction(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);
-        reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
-        if let Some(inbox) = TableName::parse("event_inbox") {
+        reader.together(|reader| {
+            let state =
+                Fields(reader.in_transaction(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);
+            reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
+            let Some(inbox) = TableName::parse("event_inbox") else { return Ok(()) };
             let hidden = reader.in_transaction(move |client| row_security::hidden(client, &inbox))?;
-            report_hidden(hidden, "the audit may count handled events as missing")?;
-        }
+            report_hidden(hidden, "the audit may count handled events as missing")
+        })?;
         if audit.inbox.is_some() {
             // The inbox's clock is read first, so the delay between the two queries can only overstate the skew. That
             // may turn a missing event into "not known", but never the reverse.
@@ -63,13 +61,21 @@ impl<'a> InboxReader<'a> {
         Ok(reader)
     }
 
+    /// Runs `work`, and lets its questions share a transaction, as [`Outbox::together`] does.
+    pub(super) fn together<T>(&mut self, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        self.session.is_sharing = true;
+        let done = work(self);
+        let ended = self.session.stop_sharing();
+        done.and_then(|done| ended.map(|()| done))
+    }
+
     /// Returns the next page of event ids from the inbox, each with the time when it was handled. Fails if the consumer
     /// has no row at all.
-    pub(super) fn next_page(&mut self) -> Result<HashMap<String, f64>> {
+    pub(super) fn next_page(&mut self, page_rows: i64) -> Result<HashMap<String, f64>> {
         let consumer = self.audit.consumer.clone();
         let after = self.after.clone();
-        let rows = self.in_transaction(|client| {
-            client.rows(sql::inbox::PAGE, values![consumer, after, page_rows = PAGE_ROWS])
+        let rows = self.in_transaction(move |client| {
+            client.rows(sql::inbox::PAGE, values![consumer, after, page_rows])
         })?;
         if rows.is_empty() && self.after.is_empty() {
             let what = format!(

@@ -42,6 +42,7 @@ pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<F
         filter: Filter { statuses: vec![Status::Published], ..filter.clone() },
         after: span.after,
         last: Some(span.last),
+        has_whole_pages: true,
         ..Selection::default()
     };
     FilterCursor::open(outbox, selection, span.began)

@@ -10,7 +10,7 @@ use crate::outbox::sql::{self, Values, bigint, render, values};
 /// One statement examines at most this many rows, which form a page.
 const PAGE_ROWS: u64 = 5_000;
 
-/// One page returns at most this many matching rows.
+/// One page returns at most this many matching rows, unless the selection has whole pages.
 const BATCH_ROWS: u64 = 1_000;
 
 /// The rows that a command searches for, and the order and limits of the search.
@@ -29,6 +29,8 @@ pub(super) struct Selection {
     pub(super) limit: Option<u64>,
     /// If this is true, the search goes from the highest id to the lowest.
     pub(super) newest: bool,
+    /// If this is true, a page returns all its matches. That saves round trips for a command that locks no row.
+    pub(super) has_whole_pages: bool,
     /// An SQL condition that a row must meet in addition to `filter`.
     pub(super) applies: Option<&'static str>,
     /// An SQL condition that ends the search early. The search ends at a full page that has no match and whose rows all
@@ -106,6 +108,10 @@ impl FilterCursor {
         Ok(Self { selection, filter, page_rows: PAGE_ROWS, after, left, ..Self::default() })
     }
 
+    fn batch_rows(&self) -> u64 {
+        if self.selection.has_whole_pages { PAGE_ROWS } else { BATCH_ROWS }
+    }
+
     pub(super) fn is_done(&self) -> bool {
         let has_reached = |(after, last)| if self.selection.newest { after <= last } else { after >= last };
         self.is_at_end || self.left == 0 || self.after.zip(self.selection.last).is_some_and(has_reached)
@@ -123,7 +129,7 @@ impl FilterCursor {
             return Ok(None);
         }
         let page = loop {
-            match self.query(BATCH_ROWS).attempt(outbox)?.ok().and_then(|mut rows| rows.pop()) {
+            match self.query(self.batch_rows()).attempt(outbox)?.ok().and_then(|mut rows| rows.pop()) {
                 Some(page) => break page,
                 None if self.page_rows > 1 => self.page_rows = self.page_rows.div_ceil(8),
                 None => break self.query(0).row(outbox)?,
@@ -180,14 +186,14 @@ impl FilterCursor {
 
     fn advance(&mut self, rows: &[Match], page_last: Option<i64>, page_length: u64, ends: bool) {
         let matched = rows.len() as u64;
-        let is_full = matched >= BATCH_ROWS || self.left == 0;
+        let is_full = matched >= self.batch_rows() || self.left == 0;
         let is_last = page_length < self.page_rows || (ends && matched == 0 && self.page_rows == PAGE_ROWS);
         self.is_at_end = is_last && !is_full;
         let last_examined = if is_full { rows.last().map(|row| row.id) } else { page_last };
         self.after = last_examined.or(self.after);
         // After a full batch, the next page is only as long as a batch. If every row matches, the rest of a longer page
         // would be read twice.
-        self.page_rows = if is_full { BATCH_ROWS } else { PAGE_ROWS.min(self.page_rows * 8) };
+        self.page_rows = if is_full { self.batch_rows() } else { PAGE_ROWS.min(self.page_rows * 8) };
     }
 }
 

@@ -63,7 +63,7 @@ fn a_long_audit_is_paged_and_continues_with_the_after_flag() {
     assert_eq!(found, named((2..=5200).step_by(2)));
 
     let audited = Outbox::with(&shop.world.settings()).audit(&Audit::new("billing"), |_, _| false).unwrap();
-    assert_eq!((audited.missing, audited.next_after), (500, Some(1000)));
+    assert_eq!((audited.missing, audited.next_after), (1000, Some(2000)));
 }
 
 /// After the purge, the inbox's oldest row is that of a replayed old event, and the rows of later events are gone.
@@ -218,7 +218,7 @@ fn the_documented_grants_are_enough_for_audit_and_replay() {
 
 #[test]
 fn audit_does_not_report_an_event_as_missing_if_the_inbox_is_purged_between_two_pages() {
-    let mut shop = Shop::with(1001);
+    let mut shop = Shop::with(5001);
     shop.handled("true");
     let mut outbox =
         Outbox::with(&Settings::builder(&shop.world.database.url, "amqp://localhost").build().unwrap());
@@ -226,5 +226,5 @@ fn audit_does_not_report_an_event_as_missing_if_the_inbox_is_purged_between_two_
         inbox::purge(&mut shop.world.client, Duration::ZERO, u64::MAX).unwrap();
         true
     });
-    assert_eq!(audited.map(|it| (it.handled, it.not_known, it.missing)), Ok((1000, 1, 0)));
+    assert_eq!(audited.map(|it| (it.handled, it.not_known, it.missing)), Ok((5000, 1, 0)));
 }
