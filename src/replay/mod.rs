@@ -154,10 +154,11 @@ impl Replay {
     /// Sends the events through the default exchange, marked as possible duplicates. Events with the same ordering key
     /// keep their order.
     ///
-    /// After each `window` of events, the replay calls `should_continue`, which can return false to stop it, and writes
-    /// a checkpoint into the table of [`schema_sql`]. After any interruption, running the same replay again resumes
-    /// from the checkpoint, so at most one window arrives twice. If the interrupted run began over a day ago, the queue
-    /// must be empty again, or [`allow_nonempty`](Self::allow_nonempty) be set.
+    /// After each `window` of events, the replay calls `should_continue`, which can return false to stop it. About once
+    /// a second, and when it stops, it writes a checkpoint into the table of [`schema_sql`]. After any interruption,
+    /// running the same replay again resumes from the checkpoint, so at most one window and the events of one second
+    /// arrive twice. If the interrupted run began over a day ago, the queue must be empty again, or
+    /// [`allow_nonempty`](Self::allow_nonempty) be set.
     ///
     /// # Errors
     /// Fails if a server cannot be reached or denies access, if the queue does not exist, if its name or the rate is

@@ -1,5 +1,5 @@
-//! Runs a replay. It first takes the lock that keeps other replays from the queue. Then, for each window of events, it
-//! fetches the rows, sends them, waits for the confirms, and saves the checkpoint.
+//! Runs a replay. It first takes the lock that keeps other replays from the queue. Then it fetches many rows at once,
+//! sends them window by window, and waits for each window's confirms. It saves the checkpoint about once a second.
 
 use std::collections::HashSet;
 use std::iter::repeat_with;
@@ -12,8 +12,7 @@ use super::{Replay, Replayed, Rows, Stopped};
 use crate::config::OnDead;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
-use crate::event::Outcome;
-use crate::event::Reason;
+use crate::event::{Outcome, Reason, Row};
 use crate::message::SHORT_STRING_MAX;
 use crate::outbox::operate::checkpoint::{Checkpoint, CheckpointStore, RENEWAL};
 use crate::outbox::operate::listed;
@@ -24,6 +23,9 @@ use crate::publisher::{self, CLOSE_MAX, Job, JobId, JobResult, NodeOrder, QueueC
 
 /// If the replay has a list of row ids, it looks them up in batches of this size.
 const ROWS_AT_ONCE: usize = 900;
+
+/// One question fetches at most this many rows, unless a window has more.
+const FETCHED_ROWS_MAX: usize = 1_000;
 
 /// The result names at most this many refused events, and as many erased ones.
 const ROWS_SHOWN: usize = 10;
@@ -41,6 +43,10 @@ const STREAM_LAG: Duration = Duration::from_secs(7);
 /// With a rate limit, a window holds only the events for about this many seconds, so that they are not sent in bursts.
 const BURST_SECONDS: f64 = 0.1;
 
+/// The checkpoint is saved at this interval, and when the replay stops. A replay that is killed repeats what it has sent
+/// since then. Saving takes four round trips, which after each window would be most of the time with a distant database.
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+
 const NEEDS_WRITE_PERMISSION: &str = "the broker's user needs the write permission on amq.default";
 
 struct ReplayRun<'a> {
@@ -50,12 +56,17 @@ struct ReplayRun<'a> {
     session: Session,
     store: CheckpointStore,
     checkpoint: Checkpoint,
+    /// The time at which the first window began that the stored checkpoint does not cover.
+    unsaved_since: Option<Instant>,
     /// The queue's numbers of ready messages and of consumers when they were last read.
     seen_counts: Option<QueueCounts>,
     /// The number of events that had been sent when `seen_counts` was read.
     sent_when_seen: u64,
     /// The number of events that were read from the outbox.
     fetched: u64,
+    /// True if the last rows together had at most `window_bytes`. The server may have to read a payload to tell its
+    /// size, so it is asked about many rows only then.
+    are_events_small: bool,
     /// The earliest time at which the rate limit allows the next window to be sent.
     next_window: Instant,
     /// The number of batches that were handed to the broker connection. Each job id includes this number, so that a
@@ -99,9 +110,11 @@ pub(super) fn run(
         session,
         store,
         checkpoint,
+        unsaved_since: None,
         seen_counts: counts,
         sent_when_seen: 0,
         fetched: 0,
+        are_events_small: false,
         next_window: Instant::now(),
         waves: 0,
         replayed,
@@ -111,11 +124,9 @@ pub(super) fn run(
     // The queue may have been purged or replaced since the interruption, so only its messages account for events.
     run.replayed.unaccounted = run.replayed.skipped.saturating_sub(depth.unwrap_or(0).into());
     let is_spent = reached_end == Ok(true) || run.were_all_rejected(&reached_end);
+    let stored = if is_spent { run.store.delete() } else { run.save() };
     run.session.close(CLOSE_MAX);
-    if is_spent {
-        run.store.delete()?;
-    }
-    reached_end.map(|_| run.replayed)
+    reached_end.and(stored).map(|()| run.replayed)
 }
 
 /// Connects to the broker with a single channel, so that the `window` setting, which applies per channel, is also the
@@ -244,33 +255,44 @@ impl ReplayRun<'_> {
     }
 
     /// Sends these rows, window by window. Returns whether the replay should continue.
-    fn page(&mut self, rows: &[i64]) -> Result<bool> {
-        self.store.keep_lock(RENEWAL)?;
+    fn page(&mut self, mut rows: &[i64]) -> Result<bool> {
+        self.keep_up()?;
         let Settings { window, window_bytes, .. } = *self.config;
         let rate = match self.replay.rate {
             Some(rate) if !self.replay.dry_run => rate,
             _ => f64::INFINITY,
         };
         let window_rows = window.min((rate * BURST_SECONDS) as usize).max(1);
-        for rows in rows.chunks(window_rows) {
-            // The pause comes before the window's first question, whose transaction would otherwise stay open in it.
+        while !rows.is_empty() {
+            // One question fetches several windows of small events, as far as the rate allows them in the next second.
+            let ahead = if self.are_events_small { FETCHED_ROWS_MAX.min(rate as usize) } else { 0 };
+            let (next, rest) = rows.split_at(ahead.max(window_rows).min(rows.len()));
+            rows = rest;
+            // The pause comes before the first question, whose transaction would otherwise stay open in it.
             self.pause_until(self.next_window)?;
-            for rows in published::by_size(&mut self.store.outbox, rows, window_bytes)? {
+            let batches = published::by_size(&mut self.store.outbox, next, window_bytes)?;
+            self.are_events_small = batches.len() <= 1;
+            for rows in batches {
                 self.pause_until(self.next_window)?;
-                let began = Instant::now();
-                let sent_before = self.replayed.sent;
-                self.window(&rows)?;
-                let sent = self.replayed.sent - sent_before;
-                self.next_window = began + Duration::from_secs_f64(sent as f64 / rate);
-                if self.is_stopped() {
-                    return Ok(false);
+                let mut events = self.fetch(&rows)?.into_iter();
+                let fetched = Instant::now();
+                while events.len() > 0 {
+                    self.pause_until(self.next_window)?;
+                    let began = Instant::now();
+                    let sent_before = self.replayed.sent;
+                    self.window(ReplayWindow::new(events.by_ref().take(window_rows), fetched))?;
+                    let sent = self.replayed.sent - sent_before;
+                    self.next_window = began + Duration::from_secs_f64(sent as f64 / rate);
+                    if self.is_stopped() {
+                        return Ok(false);
+                    }
                 }
             }
         }
         Ok(true)
     }
 
-    fn window(&mut self, rows: &[i64]) -> Result<()> {
+    fn fetch(&mut self, rows: &[i64]) -> Result<Vec<Row>> {
         if self.fetched == 0 {
             // Save a checkpoint before the first message is sent. If this run dies, the next run then resumes it,
             // instead of refusing a queue that is no longer empty.
@@ -279,13 +301,14 @@ impl ReplayRun<'_> {
                 self.require_write_permission()?;
             }
         }
-
         let events = published::fetch(&mut self.store.outbox, rows)?;
         self.fetched += events.len() as u64;
-        let mut window = ReplayWindow::new(events);
-        let fetched = Instant::now();
-        // If the process dies between here and the checkpoint, the next run sends this window again.
-        let mut sent = self.send(&mut window, fetched);
+        Ok(events)
+    }
+
+    fn window(&mut self, mut window: ReplayWindow) -> Result<()> {
+        let began = Instant::now();
+        let mut sent = self.send(&mut window);
         if sent.as_ref().is_err_and(|error| error.kind() == Kind::Unavailable(Server::Broker))
             && !matches!(self.session.state(), State::Blocked { .. })
         {
@@ -293,16 +316,32 @@ impl ReplayRun<'_> {
             let order = NodeOrder::Last(self.session.connected_to.node.clone());
             sent = open(self.config, order).and_then(|session| {
                 self.session = session;
-                self.send(&mut window, fetched)
+                self.send(&mut window)
             });
         }
 
         let counted = self.count(window);
+        self.unsaved_since.get_or_insert(began);
         if !(self.should_continue)(&self.replayed) {
             self.replayed.stopped = Some(Stopped::Asked);
         }
-        self.store.save(&self.checkpoint)?;
         sent.and(counted)
+    }
+
+    /// Saves the checkpoint, unless the stored one is up to date.
+    fn save(&mut self) -> Result<()> {
+        match self.unsaved_since.take() {
+            Some(_) => self.store.save(&self.checkpoint),
+            None => Ok(()),
+        }
+    }
+
+    /// Saves the checkpoint and renews the lock, each if it is due. Every wait of the replay calls this.
+    fn keep_up(&mut self) -> Result<()> {
+        if self.unsaved_since.is_some_and(|since| since.elapsed() >= SAVE_EVERY) {
+            self.save()?;
+        }
+        self.store.keep_lock(RENEWAL)
     }
 
     /// Fails if the broker would refuse the replay's messages, which a dry run does not send.
@@ -314,10 +353,18 @@ impl ReplayRun<'_> {
 
     /// Sends the window's events until each has an outcome. Stops early if the broker sends only nacks for
     /// `publish_timeout`.
-    fn send(&mut self, window: &mut ReplayWindow, fetched: Instant) -> Result<()> {
+    fn send(&mut self, window: &mut ReplayWindow) -> Result<()> {
         let mut last_progress = Instant::now();
         loop {
-            let ready = window.ready(self.replay, self.config, &self.checkpoint.held_keys, fetched.elapsed());
+            self.keep_up()?;
+            let outdated = window.outdated();
+            if !outdated.is_empty() {
+                let events = published::fetch(&mut self.store.outbox, &outdated)?;
+                self.fetched -= outdated.len().saturating_sub(events.len()) as u64;
+                window.refresh(events);
+            }
+
+            let ready = window.ready(self.replay, self.config, &self.checkpoint.held_keys);
             let count = ready.len();
             if count == 0 {
                 return if self.replay.dry_run { Ok(()) } else { self.count_dropped() };
@@ -380,7 +427,7 @@ impl ReplayRun<'_> {
     fn receive(&mut self) -> Result<(i64, Option<ReplayOutcome>)> {
         // This loop needs no deadline, because the publisher itself times out when a confirm does not arrive.
         let (id, outcome) = loop {
-            self.store.keep_lock(RENEWAL)?;
+            self.keep_up()?;
             if let Some(JobResult::Outcome(id, outcome)) = self.session.receive(Instant::now() + RENEWAL) {
                 break (id, outcome);
             }
@@ -465,7 +512,7 @@ impl ReplayRun<'_> {
     fn pause_until(&mut self, end: Instant) -> Result<()> {
         while let Some(left) = end.checked_duration_since(Instant::now()) {
             thread::sleep(left.min(RENEWAL));
-            self.store.keep_lock(RENEWAL)?;
+            self.keep_up()?;
         }
         Ok(())
     }

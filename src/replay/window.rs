@@ -3,7 +3,7 @@
 //! As in the relay, an event is sent only after the previous event with the same ordering key is confirmed.
 
 use std::collections::{BTreeSet, HashSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::Replay;
 use crate::config::OnDead;
@@ -13,6 +13,9 @@ use crate::event::Row;
 use crate::message::properties::ORIGIN;
 use crate::message::secret::has_mark;
 use crate::message::{Address, ERASED, FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
+
+/// An event is fetched again unless it is sent within this time, because it may have been erased or deleted since.
+const FETCHED_MAX: Duration = Duration::from_secs(2);
 
 /// The outcome of replaying one event.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,22 +30,42 @@ pub(super) enum ReplayOutcome {
 pub(super) struct ReplayWindow {
     /// The window's events in id order, each with its outcome. An event without an outcome is still to be sent.
     slots: Vec<(Row, Option<ReplayOutcome>)>,
+    /// The time at which the events without an outcome were read from the outbox.
+    fetched: Instant,
 }
 
 impl ReplayWindow {
-    pub(super) fn new(events: Vec<Row>) -> Self {
-        Self { slots: events.into_iter().map(|event| (event, None)).collect() }
+    pub(super) fn new(events: impl IntoIterator<Item = Row>, fetched: Instant) -> Self {
+        Self { slots: events.into_iter().map(|event| (event, None)).collect(), fetched }
+    }
+
+    /// Returns the ids of the rows that have to be fetched again before they are sent.
+    pub(super) fn outdated(&self) -> Vec<i64> {
+        let unsent = self.slots.iter().filter(|(_, outcome)| outcome.is_none());
+        if self.fetched.elapsed() > FETCHED_MAX {
+            unsent.map(|(event, _)| event.id).collect()
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Replaces the events that have no outcome with `events`, which have just been fetched.
+    pub(super) fn refresh(&mut self, events: Vec<Row>) {
+        self.slots.retain(|(_, outcome)| outcome.is_some());
+        self.slots.extend(events.into_iter().map(|event| (event, None)));
+        self.slots.sort_by_key(|(event, _)| event.id);
+        self.fetched = Instant::now();
     }
 
     /// Returns the messages that may be sent together now, each with its row id. The result is empty once every event
-    /// has an outcome. `age` is the time since the events were fetched.
+    /// has an outcome.
     pub(super) fn ready(
         &mut self,
         replay: &Replay,
         config: &Settings,
         held_keys: &BTreeSet<String>,
-        age: Duration,
     ) -> Vec<(i64, Message)> {
+        let age = self.fetched.elapsed();
         let mut ready = Vec::new();
         let mut leaving = HashSet::new();
         let mut refused = HashSet::new();
@@ -132,12 +155,13 @@ mod tests {
     fn an_event_waits_for_the_confirm_of_the_previous_event_with_its_key() {
         let config = Settings::builder("postgres://h/d", "amqp://h").build().unwrap();
         let keys = [Some("a"), Some("a"), None, None, Some("b"), Some("b"), Some("held")];
-        let mut window = ReplayWindow::new(Vec::from_iter((1..).zip(keys).map(|(id, key)| {
+        let events = (1..).zip(keys).map(|(id, key)| {
             let event = Event { ordering_key: key.map(Into::into), ..Event::new(id, "e", "t") };
             Row { payload: crate::event::Payload::Stored(vec![]), ..event.into() }
-        })));
+        });
+        let mut window = ReplayWindow::new(events, Instant::now());
         let ready = |window: &mut ReplayWindow| {
-            let ready = window.ready(&Replay::to("q"), &config, &["held".into()].into(), Duration::ZERO);
+            let ready = window.ready(&Replay::to("q"), &config, &["held".into()].into());
             Vec::from_iter(ready.iter().map(|it| it.0))
         };
         assert_eq!(ready(&mut window), [1, 3, 4, 5]);

@@ -54,7 +54,7 @@ pub(crate) fn schema_sql(table: &TableName) -> String {
 }
 
 impl CheckpointStore {
-    /// Creates the store. The questions on its outbox share transactions, because each window of a replay asks several.
+    /// Creates the store. The questions on its outbox share transactions, because each page of a replay asks several.
     pub(crate) fn new(mut outbox: Outbox, vhost: String, queue: String, selection: String) -> Self {
         outbox.pool.is_sharing = true;
         let key = values![vhost, queue, selection];

@@ -1,5 +1,8 @@
 //! A replay that was killed, refused by the broker or disconnected resumes from its checkpoint.
 
+use std::thread::sleep;
+use std::time::Duration;
+
 use outboxd::Settings;
 use outboxd::config::{NewRoute, Unroutable};
 use outboxd::error::{Kind, Server};
@@ -53,7 +56,12 @@ fn a_replay_fails_without_skipping_events_if_the_broker_or_the_queue_or_the_lock
     shop.world.broker.declare_queue(&shop.queue, &[]);
     let end_lock = "select pg_terminate_backend(pid) from pg_stat_activity \
         where datname = current_database() and state = 'idle in transaction'";
-    assert_eq!(fails(&mut || shop.sql(end_lock)), Kind::Unavailable(Server::Database));
+    // The replay renews its lock once a second.
+    let lose_lock = &mut || {
+        shop.sql(end_lock);
+        sleep(Duration::from_secs(1));
+    };
+    assert_eq!(fails(lose_lock), Kind::Unavailable(Server::Database));
     // A broker that comes back at once costs only a new connection.
     let replayed = replay.run_with(&settings, |_| {
         proxy.reset();
@@ -222,6 +230,26 @@ mod slow {
         // The replay cannot account for the message that the consumer took before it resumed.
         let output = replay.wait(DEADLINE);
         assert!(output.code == Some(75) && output.stdout.contains("left 1 event: covered"), "{output:?}");
+    }
+
+    /// The first window is fetched alone, and the other events are fetched together.
+    #[test]
+    fn a_replay_fetches_waiting_events_again_and_saves_its_progress_after_a_few_seconds() {
+        let mut shop = Shop::with(8);
+        let mut saved = String::new();
+        let replayed = Replay::to(&shop.queue).run_with(&with_window(&shop, 2), |so_far| {
+            if so_far.sent == 4 {
+                shop.sql("delete from event_outbox where id in (5, 8)");
+                shop.set(r#"headers = '{"x-outboxd-erased": true}' where id = 7"#);
+                sleep(Duration::from_secs(3));
+            } else if so_far.sent == 5 && saved.is_empty() {
+                saved = shop.text("select after_id::text from event_outbox_replays");
+            }
+            true
+        });
+        assert_eq!(replayed.map(|it| (it.sent, it.gone, it.erased)), Ok((5, 2, 1)));
+        assert_eq!(shop.arrivals(), named([1, 2, 3, 4, 6]));
+        assert_eq!(saved, "4");
     }
 
     #[test]
