@@ -17,14 +17,15 @@ use crate::table::{Table, count, number};
 use crate::versus::{PLAIN_SOURCE, PLAIN_TABLE, install_loop};
 use crate::world::{Events, PAYLOAD_BYTES, QUEUE, World, binary, payload, write_file};
 
-/// The warm-up outlasts a relay's first sessions, so that the cost of its start is not scaled to a day.
-const WARM_UP_SECONDS: usize = 70;
+/// The warm-up outlasts a relay's first sessions, and the first runs of the statements on the sessions that it keeps. So
+/// the cost of its start is not scaled to a day. Nor is that of replacing those sessions, twice an hour.
+const WARM_UP_SECONDS: usize = 130;
 const MEASURED_SECONDS: usize = 300;
 const SECONDS_PER_EVENT: usize = 5;
 const SECONDS_PER_DAY: f64 = 86_400.0;
 const HISTORY_EVENTS: usize = 100_000;
 
-/// A floor is a goal times this factor. The measured time holds only a few sessions and checks of the table, so it matters
+/// A floor is a goal times this factor. The measured time holds only a few logins and checks of the table, so it matters
 /// whether one more of them falls into it.
 const ROOM_FOR_NOISE: f64 = 1.15;
 
@@ -46,10 +47,12 @@ struct Shape {
     has_pooler: bool,
     /// Whether the relay takes the loop's own table as a source.
     is_source: bool,
-    /// The goals are for the relay's day. The CPU time has none, because it depends on the machine.
+    /// The goals are for the relay's day.
     goal_thousand_statements: f64,
     /// This goal is for the transfer in both directions together.
     goal_megabytes: f64,
+    /// This goal is for PostgreSQL's CPU time, as a multiple of its time for the loop.
+    goal_cpu_ratio: Option<f64>,
 }
 
 const DEFAULTS: Shape = Shape {
@@ -62,6 +65,7 @@ const DEFAULTS: Shape = Shape {
     is_source: false,
     goal_thousand_statements: 60.0,
     goal_megabytes: 25.0,
+    goal_cpu_ratio: None,
 };
 
 const RECOMMENDED: Shape = Shape {
@@ -75,6 +79,7 @@ const RECOMMENDED: Shape = Shape {
     loop_poll_ms: "1000",
     goal_thousand_statements: 540.0,
     goal_megabytes: 105.0,
+    goal_cpu_ratio: Some(3.0),
     ..DEFAULTS
 };
 
@@ -83,6 +88,7 @@ const TRICKLE: Shape = Shape {
     has_events: true,
     goal_thousand_statements: 1290.0,
     goal_megabytes: 230.0,
+    goal_cpu_ratio: Some(4.0),
     ..RECOMMENDED
 };
 
@@ -94,6 +100,7 @@ const SHAPES: [Shape; 6] = [
         has_reminder: true,
         goal_thousand_statements: 2500.0,
         goal_megabytes: 500.0,
+        goal_cpu_ratio: None,
         ..RECOMMENDED
     },
     TRICKLE,
@@ -103,7 +110,7 @@ const SHAPES: [Shape; 6] = [
         name: "an event every 5 s, from a source",
         is_source: true,
         goal_thousand_statements: 3300.0,
-        goal_megabytes: 550.0,
+        goal_megabytes: 200.0,
         ..TRICKLE
     },
 ];
@@ -157,11 +164,19 @@ pub fn measure(world: &World) -> Vec<Table> {
         let ours = above_baseline(Case::Relay(shape), pair[0]);
         let theirs = above_baseline(Case::Loop(shape), pair[1]);
         table.row(shape.name, &[0, 1, 2, 3].map(|it| [number(ours[it]), number(theirs[it])]).concat());
-        let [statements, sent, received, _] = ours;
+        let [statements, sent, received, cpu_seconds] = ours;
         let statements_max = shape.goal_thousand_statements * ROOM_FOR_NOISE;
         floor::at_most("the number of statements in thousands", statements, statements_max);
         let megabytes_max = shape.goal_megabytes * ROOM_FOR_NOISE;
         floor::at_most("the transfer in both directions in MB", sent + received, megabytes_max);
+        if let Some(goal) = shape.goal_cpu_ratio {
+            let [.., loops_cpu_seconds] = theirs;
+            floor::at_most(
+                "the multiple of the loop's CPU time",
+                cpu_seconds / loops_cpu_seconds,
+                goal * ROOM_FOR_NOISE,
+            );
+        }
     }
     vec![table]
 }
