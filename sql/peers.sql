@@ -5,9 +5,9 @@
 -- announces that this relay works, or that it stands by.
 -- Returns a row for each other relay's session. Each row also says whether this relay may work, and whether this session
 -- reaches the server without a pooler. If there is no other session, the result is one row with only those two values.
+-- If the application_name of `has_no_pooler` is null, the statement announces nothing.
 -- $table text: the table's quoted name
 -- $facts text[]: up to six facts
--- $application_name text: the name that the session was opened with, or null to announce nothing
 -- $may_work bool
 -- $obstacles int4[]: the values of `likeness` with which a working relay keeps this one from working
 -- $interval_s int4: this relay's poll interval
@@ -20,15 +20,12 @@
 --   7       the poll interval, in seconds
 --   8       the time since which the relay has worked, in seconds since 1970 by the server's clock
 --   9       the time since which it has stood by. A relay that stands by announces nothing else, and so blocks nobody
--- Behind a pooler the locks would outlive the relay, so none is taken. A pooler is recognised by application_name: it
--- opens its server sessions with another name or none, and changes the name later with SET.
+-- Behind a pooler the locks would outlive the relay, so none is taken.
 --
 -- A relay that may meet an obstacle first takes an exclusive advisory lock, until the statement ends. So of two relays
 -- that start together, the second reads pg_locks after the first has announced itself.
 with session as materialized (
-    select to_regclass($table)::oid as outbox, floor(extract(epoch from now()))::int8 as now_s, exists (
-        select from pg_settings where name = 'application_name' and source = 'client' and setting = $application_name::name
-    ) as is_direct
+    select to_regclass($table)::oid as outbox, floor(extract(epoch from now()))::int8 as now_s, {has_no_pooler} as is_direct
 ), turn as materialized (
     select count(pg_advisory_xact_lock(hashtext('outboxd relays'), outbox::int4))
     from session

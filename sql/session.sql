@@ -58,6 +58,29 @@ select
         and current_setting('synchronous_commit') not in ('local', 'off') as is_synchronous,
     current_setting('transaction_timeout', true) is not null as has_transaction_timeout
 
+-- name: origin
+-- Returns a text that differs between two logins if they have reached different servers, roles, databases or schemas, or
+-- if ALTER ROLE or ALTER DATABASE has changed a setting between them. The server applies such a setting only at a login.
+-- Locks: none.
+select concat_ws(
+    ' ', pg_postmaster_start_time(), inet_server_addr(), inet_server_port(), session_user, current_user, current_database(),
+    current_setting('search_path'), array(select xmin from pg_db_role_setting)
+)
+
+-- part: has_no_pooler
+-- True if the session reaches the server without a pooler. A pooler is recognised by application_name: it opens its
+-- server sessions with another name or none, and changes the name later with SET.
+-- $application_name text: the name that the session was opened with
+exists (select from pg_settings where name = 'application_name' and source = 'client' and setting = $application_name::name)
+
+-- name: is_direct
+-- Locks: none.
+select {has_no_pooler}
+
+-- name: generic_plan
+-- Makes a prepared statement keep its first plan. The server would otherwise plan its first five runs.
+set local plan_cache_mode = force_generic_plan
+
 -- name: current_facts
 -- Returns the facts that most commands need, in one round trip. Without row security, a command can skip
 -- `row_security::policies`, which takes far longer to plan.
@@ -74,6 +97,10 @@ select
 -- Drops the session's cached plans, such as those of triggers, and the advisory locks of `peers::meet`. DISCARD ALL
 -- would also deallocate the statements that the client prepares for itself.
 discard plans;
+select pg_advisory_unlock_all()
+
+-- name: withdraw
+-- Releases the advisory locks of `peers::meet`.
 select pg_advisory_unlock_all()
 
 -- name: has_search_path

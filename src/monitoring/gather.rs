@@ -8,7 +8,6 @@ use super::figures::Figures;
 use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
 use crate::clock::Throttle;
-use crate::config::Settings;
 use crate::outbox::operate::backlog::backoff_end;
 use crate::outbox::operate::refusals::refusals;
 use crate::outbox::{Backlog, Filter, List, Outbox, Status, Unfinished};
@@ -29,6 +28,9 @@ const FEW_EVENTS: u64 = 100;
 /// gauges vanish.
 const PAUSE_MAX: Duration = Duration::from_secs(8 * 60);
 
+/// The thread looks this often whether its session has expired.
+const TEND_EVERY: Duration = Duration::from_secs(1);
+
 /// At most this many of the newest DEAD events are read to find out why they died.
 const DEAD_READ: u64 = 20;
 
@@ -36,11 +38,10 @@ const DEAD_READ: u64 = 20;
 ///
 /// # Errors
 /// Fails if the operating system cannot start a thread.
-pub(super) fn start(shared: &SharedNumbers, config: &Settings, stop: Stop) -> std::io::Result<()> {
+pub(super) fn start(shared: &SharedNumbers, mut outbox: Outbox, stop: Stop) -> std::io::Result<()> {
     let shared = shared.clone();
-    let mut outbox = Outbox::with(config);
     let mut reader = TableReader { shared: shared.clone(), pause_ends: Instant::now() };
-    let path = config.metrics_file.clone();
+    let path = outbox.config.metrics_file.clone();
 
     thread::Builder::new().name("outboxd-watch".into()).spawn(move || {
         let mut next_read = 0;
@@ -67,10 +68,19 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings, stop: Stop) -> st
                 }
                 is_failing = written.is_err();
             }
-            stop.wait_until(Instant::now() + SAMPLE_EVERY);
+            pause(&mut outbox, &stop);
         }
     })?;
     Ok(())
+}
+
+/// Waits for the next sample. The session is looked after meanwhile, because a smart shutdown of the server waits for it.
+fn pause(outbox: &mut Outbox, stop: &Stop) {
+    let end = Instant::now() + SAMPLE_EVERY;
+    while Instant::now() < end && !stop.requested() {
+        outbox.pool.tend();
+        stop.wait_until(end.min(Instant::now() + TEND_EVERY));
+    }
 }
 
 /// Reads the table into the shared numbers.

@@ -78,12 +78,13 @@ impl Monitor {
     /// # Errors
     /// Fails if the operating system cannot start a thread.
     pub fn start(relay: &mut Relay) -> Result<Self> {
+        let outbox = relay.outbox().beside();
         let settings = relay.settings();
         let has_sources = !settings.sources.is_empty();
         let numbers = Numbers { interval: settings.interval, has_sources, ..Numbers::new() };
         let numbers = SharedNumbers(Arc::new(Mutex::new(numbers)));
         let threads = Arc::new(Threads { gathering: Stop::new(), servers: Mutex::default() });
-        gather::start(&numbers, settings, threads.gathering.clone()).map_err(no_thread)?;
+        gather::start(&numbers, outbox, threads.gathering.clone()).map_err(no_thread)?;
 
         let observer = Arc::new(Observer { numbers: numbers.clone(), _threads: Arc::clone(&threads) });
         let view =

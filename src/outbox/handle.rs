@@ -41,6 +41,13 @@ impl Outbox {
         Self { config: Arc::clone(&self.config), pool, facts: None, ..*self }
     }
 
+    /// Returns a second handle to the same table, with sessions of its own. One login serves to keep those of both.
+    pub(crate) fn beside(&self) -> Self {
+        let mut other = Self::with(&self.config);
+        other.pool.last_login = self.pool.last_login.clone();
+        other
+    }
+
     /// Returns the table's name.
     pub fn table(&self) -> &TableName {
         &self.config.database.table

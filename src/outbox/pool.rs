@@ -1,29 +1,28 @@
-//! The pool of PostgreSQL sessions. It reuses a session for a limited time, and opens further sessions ahead of need
-//! during a backlog. The pool does not know what the sessions are used for. `lend.rs` lends them to other threads.
+//! The pool of PostgreSQL sessions. It reuses a session for as long as `lifetime.rs` allows, and opens further sessions
+//! ahead of need during a backlog. The pool does not know what the sessions are used for. `lend.rs` lends them to other
+//! threads.
+
+mod expiry;
 
 use std::sync::{Arc, Weak};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crossbeam_channel::{Receiver, TryRecvError, unbounded};
 
 use crate::config::Database;
 use crate::config::Settings;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 use super::claim::idle::IdlePolls;
 use super::claim::queries::Begun;
 use super::connect::failure::{failure, met_moved_row};
 use super::connect::opener::SessionOpener;
 use super::connect::session::DatabaseSession;
+use super::lifetime::{LOGIN_EVERY, LastLogin, Lifetime};
 use super::sql::Statements;
 use super::table;
 use super::table::definition::TableDefinition;
-
-/// How long a session is reused after it was opened. Sessions must end regularly, because a smart shutdown of the
-/// server waits for them. Also, only a new session notices that the server has become read-only, or that its host name
-/// has a new address.
-const SESSION_LIFE: Duration = Duration::from_secs(30);
 
 /// During a backlog, the pool opens sessions ahead of need until it has this number, idle or in use. That is one for
 /// each claim that can be open at a time.
@@ -43,32 +42,36 @@ pub(crate) struct Pool {
     pub(super) prepare: Preparation,
     /// The sessions that are not in use. The last one is taken first.
     pub(crate) idle: Vec<PooledSession>,
-    /// The last idle session, once it is older than [`SESSION_LIFE`]. It stays open until the next session is
+    /// The last idle session, once it has expired. It stays open until it is checked again, or the next session is
     /// prepared. A server without free connections would give its place to another client, and a new relay
     /// would find the table unattended.
     expired: Option<PooledSession>,
     opening: SessionOpener,
+    pub(super) last_login: LastLogin,
     /// This is true within [`Outbox::together`](super::Outbox::together).
     pub(super) is_sharing: bool,
     /// Receives the sessions that background threads are pre-opening.
     preopening: Option<Receiver<Result<PooledSession>>>,
-    /// The last time at which pre-opening a session failed. The pool does not try again for [`SESSION_LIFE`].
+    /// The last time at which pre-opening a session failed. The pool does not try again for [`LOGIN_EVERY`].
     preopen_failed: Option<Instant>,
     /// Each session holds a weak reference to this value, so the weak count is the number of sessions, idle or in use.
     members: Arc<()>,
 }
 
-/// A database session, together with the SQL statements that were adapted to the table's columns when the session was
-/// opened.
+/// A database session, together with the SQL statements that were adapted to the table's columns at its last
+/// check.
 pub(crate) struct PooledSession {
     pub(crate) session: DatabaseSession,
     pub(crate) statements: Arc<Statements>,
-    /// The table's columns, as they were when the session was opened.
+    /// The table's columns, as they were at the last check.
     pub(super) definition: Arc<TableDefinition>,
-    opened: Instant,
+    pub(crate) lifetime: Lifetime,
     /// True if the session is known to reach the server without a pooler.
-    pub(super) is_direct: bool,
+    pub(crate) is_direct: bool,
+    /// True if the session has announced a working relay since the last check of the table.
     pub(super) has_announced: bool,
+    /// The facts about its relay for which the session may hold advisory locks.
+    pub(super) announced: Option<Vec<String>>,
     /// Set while this session opens a transaction in advance for the next claim (see `claim/ahead.rs`). The claim takes
     /// the transaction over by receiving from this channel.
     pub(super) ahead: Option<Receiver<Begun>>,
@@ -92,6 +95,7 @@ impl Pool {
             idle: Vec::new(),
             expired: None,
             opening: SessionOpener::default(),
+            last_login: LastLogin::default(),
             is_sharing: false,
             preopening: None,
             preopen_failed: None,
@@ -102,7 +106,8 @@ impl Pool {
     /// Returns a pool of the same database that has no session.
     fn emptied(&self) -> Self {
         let prepare = Arc::clone(&self.prepare);
-        Self { prepare, opening: self.opening.clone(), ..Self::new(Arc::clone(&self.config)) }
+        let (opening, last_login) = (self.opening.clone(), self.last_login.clone());
+        Self { prepare, opening, last_login, ..Self::new(Arc::clone(&self.config)) }
     }
 
     /// Runs `work` on a session, and hands the session to the caller. After an error the session is closed, which rolls
@@ -131,33 +136,10 @@ impl Pool {
 
         // The session counts before its login ends, because another thread may pre-open sessions meanwhile.
         let member = Arc::downgrade(&self.members);
-        let mut pooled = self.open_or_renew()?;
+        let mut pooled = self.keep_or_open()?;
         pooled._member = member;
         let result = self.run_on(&mut pooled, work)?;
         Ok(TakenSession { pooled, result })
-    }
-
-    /// Opens and prepares a session, and then closes the expired one. If the server has no free connection,
-    /// the expired session is renewed instead.
-    fn open_or_renew(&mut self) -> Result<PooledSession> {
-        if Arc::weak_count(&self.members) > SESSIONS_MAX {
-            self.expired = None;
-        }
-        let opened = self.opening.open(&self.config.database);
-        let mut expired = self.expired.take();
-        let is_full = opened.as_ref().is_err_and(Error::lacks_free_connection);
-        let mut session = match expired.take_if(|_| is_full) {
-            Some(expired) => {
-                // A session that cannot be renewed is closed, which may free a connection.
-                expired.session.renew().or_else(|_| self.opening.open(&self.config.database))?
-            }
-            None => opened?,
-        };
-        session.is_sharing = self.is_sharing;
-        let mut pooled = PooledSession::new(session, &self.config.database, Some(&self.config))?;
-        (self.prepare)(&mut pooled)?;
-        drop(expired);
-        Ok(pooled)
     }
 
     fn run_on<T>(
@@ -176,7 +158,7 @@ impl Pool {
     /// Opens sessions in the background during a backlog, so that no claim has to wait for the half a dozen round trips
     /// that opening a session takes.
     pub(super) fn preopen_sessions(&mut self) {
-        let is_too_soon = self.preopen_failed.is_some_and(|at| at.elapsed() < SESSION_LIFE);
+        let is_too_soon = self.preopen_failed.is_some_and(|at| at.elapsed() < LOGIN_EVERY);
         self.refresh();
         if self.has_idle() || self.preopening.is_some() || is_too_soon {
             return;
@@ -246,7 +228,7 @@ impl Pool {
             }
         }
 
-        while let Some(index) = self.idle.iter().position(|pooled| pooled.opened.elapsed() >= SESSION_LIFE) {
+        while let Some(index) = self.idle.iter().position(|pooled| pooled.lifetime.has_expired()) {
             let expired = self.idle.remove(index);
             // A pooler may let the next login wait until this session has ended.
             if expired.is_direct {
@@ -344,9 +326,10 @@ impl PooledSession {
             session,
             statements: Arc::new(statements),
             definition,
-            opened: Instant::now(),
+            lifetime: Lifetime::new(None),
             is_direct: false,
             has_announced: false,
+            announced: None,
             ahead: None,
             begun: None,
             _member: Weak::new(),

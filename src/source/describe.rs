@@ -116,8 +116,8 @@ impl DescribedTable {
     }
 }
 
-/// Runs a query on the catalog that each turn repeats, and that is therefore prepared.
-fn look_up(
+/// Runs a query on the catalog that each turn or survey repeats, and that is therefore prepared.
+pub(super) fn look_up(
     client: &mut Client,
     prepared: &mut Prepared,
     query: &str,

@@ -5,15 +5,15 @@ use std::collections::HashMap;
 
 use postgres::Row;
 
-use super::describe::DescribedTable;
+use super::describe::{DescribedTable, look_up};
 use super::fault::{Fault, SourceResult};
 use super::table::{SourceTable, TABLES_PER_QUERY, are_idle};
-use super::transaction::Access;
+use super::transaction::{self, Access};
 use crate::config::Source;
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::pool::{PooledSession, TakenSession};
-use crate::outbox::sql::{Values, quoted_table, survey, values, with_parts};
+use crate::outbox::sql::{Step, Values, quoted_table, survey, values, with_parts};
 
 /// A table of a source, as it was when the survey began.
 pub(super) struct ListedTable {
@@ -61,7 +61,7 @@ fn list(
     tables: Vec<SourceTable>,
     idle_tables: IdleTables,
 ) -> Result<Vec<ListedTable>> {
-    let idle = are_idle(pooled, &tables.iter().collect::<Vec<_>>())?;
+    let idle = are_idle(pooled, &tables.iter().collect::<Vec<_>>(), Step::Text)?;
     let mut wanted = Vec::new();
     for (table, is_idle) in tables.into_iter().zip(idle) {
         if !is_idle || idle_tables == IdleTables::All || wanted.is_empty() {
@@ -124,7 +124,12 @@ impl Answers {
         while let Some(group @ [first, others @ ..]) = groups.pop() {
             let oids: Vec<_> = group.iter().map(|table| table.found.oid).collect();
             let values = values_of(first, group).with("oids", oids);
-            let asked = first.ask(pooled, Access::Scan, statement.clone(), values).and_then(|rows| {
+            let statement = statement.clone();
+            let rows =
+                transaction::ask(pooled, &first.found.name, Access::Catalog, move |client, prepared| {
+                    look_up(client, prepared, &statement, values)
+                });
+            let asked = rows.and_then(|rows| {
                 for row in rows {
                     answers.insert(row.try_get("table_oid")?, Ok(row));
                 }

@@ -19,10 +19,11 @@ use super::state::TableState;
 use super::table::{SourceTable, are_idle};
 use super::turn::{LISTED_MAX, Moved, Turn, TurnEnd, TurnLimits};
 use super::zone;
-use crate::config::{Settings, TableName};
+use crate::config::{Settings, Source, TableName};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::pool::{PooledSession, TakenSession};
+use crate::outbox::sql::Step;
 
 /// `move_rows` returns after this time, so that its caller can report the findings. A turn that has begun is finished
 /// first.
@@ -30,6 +31,11 @@ const MOVING_MAX: Duration = Duration::from_secs(10);
 
 /// A turn's row limit is never lower than this, because a smaller turn is not worth its round trips.
 const TURN_ROWS_MIN: usize = 100;
+
+/// While no table has a pending row, the tables are looked up in the catalog only at this interval. The look-up notices
+/// that row security has begun to hide rows. That poll also plans `pending` anew, because a prepared statement keeps the
+/// value of a function that reads the clock and is wrongly declared IMMUTABLE.
+const IDLE_LOOK_UP: Duration = Duration::from_secs(30);
 
 /// A table is known by the number of its source and by its name, because two sources may share a table.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +53,13 @@ pub(crate) struct Mover {
     /// The moment before the tables of the present queue were looked up.
     queued_at: Option<Instant>,
     busy_keys: BusyKeys,
+    idle_tables: Option<IdleTables>,
+}
+
+/// The tables of all sources, none of which has needed a turn since they were looked up.
+struct IdleTables {
+    tables: BTreeMap<TableId, SourceTable>,
+    looked_up_at: Instant,
 }
 
 /// All that the mover remembers of a table from one turn to the next.
@@ -74,6 +87,10 @@ impl Mover {
     pub(crate) fn move_rows(&mut self, outbox: &mut Outbox, rows_max: usize, flow: &Flow) -> Result<Moved> {
         let config = outbox.config.clone();
         let mut moved = Moved::default();
+        if self.are_still_idle(outbox)? {
+            return Ok(moved);
+        }
+
         let began = Instant::now();
         let should_continue =
             |moved: &Moved| moved.rows < rows_max && began.elapsed() < MOVING_MAX && !flow.is_halted();
@@ -83,16 +100,21 @@ impl Mover {
                 pooled.session.ensure_writable()?;
                 self.find_tables(pooled, &config)
             })?;
+            // A table may have been dropped or renamed while it waited for its turn.
+            self.queue.retain(|id| tables.contains_key(id));
             if self.queue.is_empty() {
                 self.queued_at = Some(looked_up_at);
-                self.fill_queue(&mut pooled, &tables)?;
+                self.fill_queue(&mut pooled, &tables, Step::Text)?;
+                // Only a look-up finds a new tenant, whose first rows must not wait.
+                if self.queue.is_empty() && !config.sources.iter().any(has_tenants) {
+                    self.idle_tables = Some(IdleTables { tables: tables.clone(), looked_up_at });
+                }
             }
 
             // If a few ordering keys have used up the drain's room, these turns move the rows of all other keys.
             let busy_keys = self.busy_keys.leave_out(&mut pooled, flow)?;
             let moved_before = moved.rows;
             while let Some(id) = self.queue.pop_front() {
-                // The table's schema may have been dropped while the table waited for its turn.
                 let Some(table) = tables.get(&id) else { continue };
                 let mut limits = self.limits_of_next_turn(rows_max - moved.rows);
                 let memory = self.tables.entry(id).or_default();
@@ -108,6 +130,7 @@ impl Mover {
                 }
             }
             self.busy_keys.take_back(flow, moved.rows - moved_before);
+            pooled.lifetime.add_rows(moved.rows - moved_before);
             outbox.pool.idle.push(pooled);
 
             // If busy keys were left out, moving nothing proves nothing: those keys may still have rows to move.
@@ -137,6 +160,21 @@ impl Mover {
         outages.chain(self.tables.values().flat_map(|memory| &memory.warnings))
     }
 
+    /// Returns true if the tables that were idle at the last poll still are. Otherwise they have to be looked up again,
+    /// and those that need a turn may be in the queue already.
+    fn are_still_idle(&mut self, outbox: &mut Outbox) -> Result<bool> {
+        let idle = self.idle_tables.take().filter(|idle| idle.looked_up_at.elapsed() < IDLE_LOOK_UP);
+        let Some(idle) = idle else { return Ok(false) };
+        self.queued_at = Some(Instant::now());
+        let taken = outbox.pool.take_session(|pooled| {
+            pooled.session.ensure_writable()?;
+            self.fill_queue(pooled, &idle.tables, Step::OfEachPoll)
+        })?;
+        outbox.pool.idle.push(taken.pooled);
+        self.idle_tables = self.queue.is_empty().then_some(idle);
+        Ok(self.idle_tables.is_some())
+    }
+
     fn find_tables(
         &self,
         pooled: &mut PooledSession,
@@ -152,11 +190,12 @@ impl Mover {
         Ok(all)
     }
 
-    /// Queues the tables that need a turn, and forgets the tables that are gone.
+    /// Queues the tables that need a turn, and forgets the tables that are gone. `step` is as in [`are_idle`].
     fn fill_queue(
         &mut self,
         pooled: &mut PooledSession,
         tables: &BTreeMap<TableId, SourceTable>,
+        step: fn(String) -> Step,
     ) -> Result<()> {
         let is_first_poll = self.tables.is_empty();
         let mut before = std::mem::take(&mut self.tables);
@@ -179,7 +218,7 @@ impl Mover {
 
         // Most tables have no pending rows. One query checks many tables at once, which saves giving each a turn.
         let caught_up_tables: Vec<_> = caught_up.iter().map(|(_, table)| *table).collect();
-        let idle = are_idle(pooled, &caught_up_tables)?;
+        let idle = are_idle(pooled, &caught_up_tables, step)?;
         let mut last_source = None;
         for ((id, table), mut is_idle) in caught_up.into_iter().zip(idle) {
             // Tenants' tables are alike, so a source's first one stands for all. Its turn reports the refusal.
@@ -230,13 +269,17 @@ fn may_only_seem_idle(pooled: &mut PooledSession, table: &SourceTable) -> Result
     }
 }
 
+/// Returns whether the source has a table in each schema that matches a pattern.
+fn has_tenants(source: &Source) -> bool {
+    source.table_name().and_then(|name| name.schema).is_some_and(|schema| schema.contains('*'))
+}
+
 /// Returns a name that is equal for tables which may share an ordering key, as a parent's and a child's do. Those
 /// tables begin in the order of their sources. Each tenant is taken to have its own keys.
 fn order_group(table: &SourceTable) -> Option<String> {
-    let pattern = table.source.table_name().and_then(|name| name.schema);
     if table.source.get("ordering_key").is_none() {
         Some(table.found.name.to_string())
-    } else if pattern.is_some_and(|schema| schema.contains('*')) {
+    } else if has_tenants(&table.source) {
         table.found.name.schema.clone()
     } else {
         None

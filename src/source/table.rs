@@ -1,6 +1,5 @@
 //! Finds the tables of a source, and fills the operator's SQL into the statements for each of them.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 
 use postgres::fallible_iterator::FallibleIterator;
@@ -14,7 +13,6 @@ use crate::config::{Settings, Source, TableName};
 use crate::error::finding::{Finding, State};
 use crate::error::{Error, Result, item};
 use crate::outbox::connect::failure::{failure, outdated};
-use crate::outbox::connect::session::CALL_MAX;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{
     ClientExt, Prepared, Statements, Step, Values, quoted_table, render, source, values, with_constant,
@@ -73,16 +71,22 @@ fn tables_with(
 }
 
 /// Returns for each table whether it certainly has no pending row. Under row security that is never certain.
-pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> Result<Vec<bool>> {
+/// `step` says whether the question about the last table may be prepared. Most relays have no other table.
+pub(super) fn are_idle(
+    pooled: &mut PooledSession,
+    tables: &[&SourceTable],
+    step: fn(String) -> Step,
+) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
     for tables in tables.chunks(TABLES_PER_QUERY) {
-        let Some(last) = tables.last() else { continue };
-        let mut questions: Vec<_> = tables.iter().map(|table| table.sql(source::HAS_PENDING)).collect();
-        // The commit releases the locks of the last table.
-        for question in questions.iter_mut().rev().skip(1) {
-            *question = render(source::RELEASING_LOCKS, &[("statement", question)]);
+        let Some((last, others)) = tables.split_last() else { continue };
+        let mut questions = Vec::new();
+        for table in others {
+            let question = table.sql(source::HAS_PENDING);
+            questions.push(Step::Text(render(source::RELEASING_LOCKS, &[("statement", &question)])));
         }
-        let questions = questions.into_iter().map(Step::Text).collect();
+        // The commit releases the locks of the last table.
+        questions.push(step(last.sql(source::HAS_PENDING)));
         match transaction::ask_at_once(pooled, &last.found.name, questions) {
             Ok(answers) => idle.extend(answers.iter().map(|row| matches!(row.try_get(0), Ok(Some("f"))))),
             Err(fault) => {
@@ -117,15 +121,13 @@ impl SourceTable {
         let Some(name) = source.table_name() else { return Ok(Vec::new()) };
         let wanted = name.clone();
         let source = Arc::new(source.clone());
-        let mut all =
-            pooled.session.on_connection_with_prepared(CALL_MAX, WHAT, move |connection, prepared| {
-                let shared = RefCell::new(&mut *prepared);
-                let found =
-                    connection.ask_fact(|client| tables_with(client, &mut shared.borrow_mut(), &wanted));
-                found.map_err(|error| {
-                    outdated(WHAT, &error, prepared).unwrap_or_else(|| failure(WHAT, &error))
-                })
-            })?;
+        let mut all = pooled.session.on_connection(WHAT, move |connection| {
+            let found =
+                connection.ask_prepared_fact(|client, prepared| tables_with(client, prepared, &wanted));
+            found.map_err(|error| {
+                outdated(WHAT, &error, connection.prepared).unwrap_or_else(|| failure(WHAT, &error))
+            })
+        })?;
 
         all.retain(|found| found.exists || had(&found.name));
         if all.is_empty() {

@@ -10,7 +10,6 @@ use postgres::{Client, SimpleQueryRow};
 use super::fault::{Fault, SourceResult};
 use crate::config::TableName;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::connect::session::CALL_MAX;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Prepared, Step, order_trigger, quoted_table, session, source};
 
@@ -21,6 +20,8 @@ const WHAT: &str = "reading a source";
 pub(super) enum Access {
     /// The transaction only reads, and may scan the table.
     Scan,
+    /// The transaction only reads the catalog, with statements that take much longer to plan than to run.
+    Catalog,
     /// The transaction reads given rows, which it finds by their ctid.
     Read,
     /// The transaction locks and writes given rows, which it finds by their ctid.
@@ -84,8 +85,8 @@ fn share<T: Send + 'static>(
     work: impl FnOnce(&mut Client, &mut Prepared, Option<String>) -> SourceResult<T> + Send + 'static,
 ) -> SourceResult<T> {
     let begin = begin(pooled, access);
-    let result = pooled.session.on_connection_with_prepared(CALL_MAX, WHAT, move |connection, prepared| {
-        match connection.ask_about(&subject, &begin, |client, beginning| work(client, prepared, beginning)) {
+    let result = pooled.session.on_connection(WHAT, move |connection| {
+        match connection.ask_about(&subject, &begin, work) {
             Err(Fault::Session(error)) => Err(error),
             answer => Ok(answer),
         }
@@ -124,6 +125,8 @@ pub(super) fn run_at_once(
 fn begin(pooled: &PooledSession, access: Access) -> String {
     let (access_mode, planning) = match access {
         Access::Scan => ("read only", None),
+        // Other sessions prepare nothing, and share a transaction with the questions that scan.
+        Access::Catalog => ("read only", pooled.is_direct.then_some(session::GENERIC_PLAN)),
         Access::Read => ("read only", Some(source::BY_CTID)),
         Access::Write => ("", Some(source::BY_CTID)),
     };
@@ -141,7 +144,7 @@ fn begin(pooled: &PooledSession, access: Access) -> String {
 
 fn commit(access: Access) -> &'static str {
     match access {
-        Access::Scan | Access::Read => "commit",
+        Access::Scan | Access::Catalog | Access::Read => "commit",
         Access::Write => source::COMMIT,
     }
 }

@@ -16,8 +16,8 @@ use super::WHAT;
 pub(in crate::outbox) struct IdlePolls {
     /// True if every poll sends `sql::idle::GUARDS`, and not only the first.
     needs_guards: bool,
-    /// True once an idle poll has shown that the session may update the table. Sessions end regularly, so an idle relay
-    /// still notices a lost privilege.
+    /// True once an idle poll has shown that the session may update the table. Each check of the table resets this, so
+    /// an idle relay still notices a lost privilege.
     may_update: bool,
 }
 

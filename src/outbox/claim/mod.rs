@@ -92,6 +92,7 @@ pub(super) fn claim_batch(
     let ClaimAttempt { mut batch, few_scheduled_until, idle_polls } = attempt;
     estimates.timeout_limit = estimates.timeout_limit.after_success(batch.events.len());
     pooled.idle_polls = idle_polls;
+    pooled.lifetime.add_rows(batch.events.len());
     estimates.few_scheduled_until = few_scheduled_until;
     estimates.rows_fitting = batch.rows_fitting;
     batch.stale = stale;

@@ -9,10 +9,10 @@
 
 use std::time::{Duration, Instant};
 
-use postgres::Client;
 use postgres::error::SqlState;
+use postgres::{Client, Row};
 
-use crate::outbox::sql::session;
+use crate::outbox::sql::{Prepared, Values, session};
 
 /// A question joins only a transaction that is younger than this. The limit bounds how much longer the questions hold
 /// their locks on the table, and how far `now()` lags behind the clock.
@@ -24,6 +24,14 @@ pub(crate) type QueryResult<T> = Result<T, postgres::Error>;
 pub(crate) trait Question<T>: FnOnce(&mut Client) -> QueryResult<T> + Clone {}
 
 impl<T, F: FnOnce(&mut Client) -> QueryResult<T> + Clone> Question<T> for F {}
+
+/// A [`Question`] that is also lent the session's prepared statements.
+pub(crate) trait PreparedQuestion<T>:
+    FnOnce(&mut Client, &mut Prepared) -> QueryResult<T> + Clone
+{
+}
+
+impl<T, F: FnOnce(&mut Client, &mut Prepared) -> QueryResult<T> + Clone> PreparedQuestion<T> for F {}
 
 /// A transaction that a question or a rehearsal has left open, or that has failed.
 pub(super) struct OpenTransaction {
@@ -46,6 +54,7 @@ fn chain_max(round_trip: Duration) -> Duration {
 /// one.
 pub(crate) struct Connection<'a> {
     pub(super) client: &'a mut Client,
+    pub(crate) prepared: &'a mut Prepared,
     /// The SQL that opens a transaction and sets its timeouts.
     pub(super) begin: &'a str,
     pub(super) round_trip: Duration,
@@ -58,6 +67,17 @@ impl Connection<'_> {
     ///
     /// `work` must not change a setting, unless it does so in a savepoint that it rolls back.
     pub(crate) fn ask<T>(&mut self, setup: &str, work: impl Question<T>) -> QueryResult<T> {
+        self.ask_prepared(setup, |client, _| work(client))
+    }
+
+    /// Runs a query on the catalog as a question. Such a query takes much longer to plan than to run, so a session that
+    /// is kept for long keeps the plan too.
+    pub(crate) fn look_up(&mut self, statement: &str, values: Values<'_>) -> QueryResult<Vec<Row>> {
+        let setup = if self.prepared.is_for_long() { session::GENERIC_PLAN } else { "" };
+        self.ask_prepared(setup, |client, prepared| prepared.rows(client, statement, values))
+    }
+
+    fn ask_prepared<T>(&mut self, setup: &str, work: impl PreparedQuestion<T>) -> QueryResult<T> {
         if self.shared_setup() == Some(setup) {
             if let Some(result) = self.join(work.clone()) {
                 return result;
@@ -65,7 +85,7 @@ impl Connection<'_> {
         }
         self.begin_with(&[self.begin, session::READ_ONLY, setup].join(";\n"))?;
         let began = Instant::now();
-        let answer = work(self.client)?;
+        let answer = work(self.client, self.prepared)?;
         if let Some(open) = self.open {
             open.setup = Some(setup.into());
             open.began = began;
@@ -82,11 +102,11 @@ impl Connection<'_> {
         &mut self,
         table: &str,
         begin: &str,
-        work: impl FnOnce(&mut Client, Option<String>) -> Result<T, E>,
+        work: impl FnOnce(&mut Client, &mut Prepared, Option<String>) -> Result<T, E>,
     ) -> Result<T, E> {
         let setup = format!("{begin}\n{table}");
         let beginning = (self.shared_setup() != Some(setup.as_str())).then(|| self.beginning(begin));
-        let answer = work(self.client, beginning);
+        let answer = work(self.client, self.prepared, beginning);
         if let Some(open) = self.open {
             open.setup = answer.is_ok().then_some(setup);
         }
@@ -96,12 +116,18 @@ impl Connection<'_> {
     /// Runs a question that reads no table, and so needs neither time limits nor a plan. It joins any transaction of
     /// other questions, and opens none.
     pub(crate) fn ask_fact<T>(&mut self, work: impl Question<T>) -> QueryResult<T> {
+        self.ask_prepared_fact(|client, _| work(client))
+    }
+
+    /// Works like [`Connection::ask_fact`], and also lends `work` the session's prepared statements.
+    pub(crate) fn ask_prepared_fact<T>(&mut self, work: impl PreparedQuestion<T>) -> QueryResult<T> {
         if self.shared_setup().is_some() {
             if let Some(result) = self.join(work.clone()) {
                 return result;
             }
         }
-        work(self.client()?)
+        self.end()?;
+        work(self.client, self.prepared)
     }
 
     /// Runs `work` in a transaction of its own, within the session's time limits, and commits it. The transaction may
@@ -177,8 +203,8 @@ impl Connection<'_> {
 
     /// Runs a question in the open transaction. Returns `None` if the question has to be asked again, because an
     /// earlier one has aborted the transaction with an error that it then ignored.
-    fn join<T>(&mut self, work: impl Question<T>) -> Option<QueryResult<T>> {
-        let result = work(self.client);
+    fn join<T>(&mut self, work: impl PreparedQuestion<T>) -> Option<QueryResult<T>> {
+        let result = work(self.client, self.prepared);
         let Err(error) = &result else { return Some(result) };
         if let Some(open) = self.open {
             open.setup = None;

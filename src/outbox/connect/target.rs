@@ -31,6 +31,23 @@ pub(crate) enum Commits {
     Hanging,
 }
 
+/// Says which server a login has reached, as which role, and with which settings. A session does the same as any newer
+/// one with an equal origin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Origin {
+    /// The result of `sql::session::ORIGIN`.
+    pub(super) text: String,
+    pub(super) access: Access,
+    pub(super) commits: Commits,
+}
+
+#[cfg(test)]
+impl Origin {
+    pub(crate) fn named(name: impl ToString) -> Self {
+        Self { text: name.to_string(), access: Access::Writable, commits: Commits::Local }
+    }
+}
+
 /// The facts about its server that a new session queries right after the login.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LoginFacts {

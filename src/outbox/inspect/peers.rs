@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{self, ClientExt, quoted_table, values};
+use crate::outbox::sql::{self, ClientExt, Values, quoted_table, values};
 use crate::outbox::table::QueryResult;
 
 pub(super) const WHAT: &str = "looking for other relays";
@@ -198,11 +198,25 @@ impl PooledSession {
     }
 
     fn meet(&mut self, database: &Database, own: &Announcement, conditions: &Conditions) -> Result<Meeting> {
-        let table = quoted_table(&database.table);
-        let (own, conditions) = (own.clone(), conditions.clone());
         let name = self.session.application_name.clone();
-        let meeting = self.session.call_with_prepared(WHAT, move |client, prepared| {
-            let meeting = match meet(client, &table, &own, &conditions, Some(&name)) {
+        let values = parameters(quoted_table(&database.table), own, conditions, Some(name));
+        let conditions = conditions.clone();
+        // A session that is kept may have announced a broker that the relay has left since.
+        let is_outdated = self.announced.replace(own.facts.clone()).is_some_and(|facts| facts != own.facts);
+        let meeting = self.session.on_connection(WHAT, move |connection| {
+            let statement = sql::with_parts(sql::peers::MEET);
+            let meet = || {
+                if is_outdated {
+                    connection.client()?.batch_execute(sql::session::WITHDRAW)?;
+                }
+                // With obstacles, the statement takes a lock that must not outlast it.
+                if connection.prepared.is_for_long() && conditions.obstacles.is_empty() {
+                    connection.look_up(&statement, values)
+                } else {
+                    connection.client()?.rows(&statement, values)
+                }
+            };
+            let meeting = match meet().and_then(Meeting::read) {
                 Ok(meeting) => meeting,
                 Err(error) => {
                     let error = failure(WHAT, &error);
@@ -214,7 +228,7 @@ impl PooledSession {
                 }
             };
             if meeting.is_direct {
-                prepared.allow();
+                connection.prepared.allow();
             }
             Ok(meeting)
         })?;
@@ -227,48 +241,52 @@ impl PooledSession {
 /// Returns the other relays, compared with `facts`, and announces nothing.
 pub(super) fn look(client: &mut Client, table: &str, facts: Vec<String>) -> QueryResult<Peers> {
     let own = Announcement { facts, interval: Duration::ZERO, working_since: Instant::now() };
-    Ok(meet(client, table, &own, &Conditions::NONE, None)?.peers)
+    let values = parameters(table.into(), &own, &Conditions::NONE, None);
+    Ok(Meeting::read(client.rows(&sql::with_parts(sql::peers::MEET), values)?)?.peers)
 }
 
-fn meet(
-    client: &mut Client,
-    table: &str,
+fn parameters(
+    table: String,
     own: &Announcement,
     conditions: &Conditions,
-    application_name: Option<&str>,
-) -> QueryResult<Meeting> {
+    application_name: Option<String>,
+) -> Values<'static> {
     let seconds = |time: Duration| i32::try_from(time.as_secs()).unwrap_or(i32::MAX);
-    let values = values![
+    values![
         table,
-        facts = &own.facts,
+        facts = own.facts.clone(),
         application_name,
         may_work = conditions.may_work,
         obstacles = Vec::from_iter(conditions.obstacles.iter().map(|likeness| likeness.0)),
         interval_s = seconds(own.interval),
         worked_s = seconds(own.working_since.elapsed()),
         waited_s = conditions.waited.map(seconds),
-    ];
+    ]
+}
 
-    let mut meeting = Meeting::default();
-    for row in client.rows(sql::peers::MEET, values)? {
-        meeting.works = row.try_get("works")?;
-        meeting.is_direct = row.try_get("is_direct")?;
-        let session = row.try_get("who")?;
-        // A session that has gone on to work still has the lock with which it stood by.
-        if row.try_get::<_, Option<bool>>("is_working")? == Some(true) {
-            meeting.peers.working.push(Peer {
-                session,
-                likeness: Likeness(row.try_get("likeness")?),
-                same_routes: row.try_get("same_routes")?,
-                routes: row.try_get("routes")?,
-                interval: duration(&row, "interval_s")?,
-                worked: duration(&row, "worked_s")?,
-            });
-        } else if let Some(waited) = duration(&row, "waited_s")? {
-            meeting.peers.standing_by.push(StandBy { session, waited });
+impl Meeting {
+    fn read(rows: Vec<Row>) -> QueryResult<Self> {
+        let mut meeting = Self::default();
+        for row in rows {
+            meeting.works = row.try_get("works")?;
+            meeting.is_direct = row.try_get("is_direct")?;
+            let session = row.try_get("who")?;
+            // A session that has gone on to work still has the lock with which it stood by.
+            if row.try_get::<_, Option<bool>>("is_working")? == Some(true) {
+                meeting.peers.working.push(Peer {
+                    session,
+                    likeness: Likeness(row.try_get("likeness")?),
+                    same_routes: row.try_get("same_routes")?,
+                    routes: row.try_get("routes")?,
+                    interval: duration(&row, "interval_s")?,
+                    worked: duration(&row, "worked_s")?,
+                });
+            } else if let Some(waited) = duration(&row, "waited_s")? {
+                meeting.peers.standing_by.push(StandBy { session, waited });
+            }
         }
+        Ok(meeting)
     }
-    Ok(meeting)
 }
 
 /// Reads a number of seconds. A negative number counts as zero, because the server's clock may have been set back.

@@ -16,7 +16,7 @@ use super::peers::{self, Peers};
 use crate::outbox::connect::failure::standby_missing;
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::target::Commits;
-use crate::outbox::operate::{OldSnapshot, read_holders};
+use crate::outbox::operate::{LOOKING_FOR_SNAPSHOTS, OldSnapshot, read_holders};
 use crate::outbox::read_only;
 use crate::outbox::sql::{self, ClientExt, from_row, limits_begin, quoted_table, values};
 
@@ -137,7 +137,7 @@ impl Inspector {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub(crate) fn snapshot_holders(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
-        self.ask("looking for old snapshots", move |client| read_holders(client, age, transactions))
+        self.on_session(LOOKING_FOR_SNAPSHOTS, move |connection| read_holders(connection, age, transactions))
     }
 }
 

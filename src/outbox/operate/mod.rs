@@ -38,7 +38,7 @@ pub use show::{Show, Shown};
 pub use snapshots::OldSnapshot;
 pub use standing::{Moment, Standing};
 
-pub(super) use snapshots::read_holders;
+pub(super) use snapshots::{LOOKING_FOR_SNAPSHOTS, read_holders};
 pub(crate) use {
     blocked::{DEPTH_MAX, KEYS_MAX, with_new_causes},
     change::{ChangeScope, EXAMPLES, PURGEABLE, RETRYABLE, SKIPPABLE},

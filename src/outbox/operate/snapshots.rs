@@ -3,14 +3,18 @@
 use std::fmt;
 use std::time::Duration;
 
-use postgres::{Client, Row};
+use postgres::Row;
 
 use super::blocked::age;
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::error::remedy::{Command, Remedy};
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, ClientExt, bigint, from_row, seconds, values};
+use crate::outbox::connect::connection::Connection;
+use crate::outbox::connect::failure::failure;
+use crate::outbox::sql::{self, bigint, from_row, seconds, values};
+
+pub(in crate::outbox) const LOOKING_FOR_SNAPSHOTS: &str = "looking for old snapshots";
 
 /// A session, standby, prepared transaction or replication slot that keeps vacuum from removing dead rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,16 +46,20 @@ pub(crate) fn snapshot_holders(
     age: Duration,
     transactions: u64,
 ) -> Result<Vec<OldSnapshot>> {
-    outbox.ask("looking for old snapshots", move |client| read_holders(client, age, transactions))
+    let read = move |connection: &mut Connection<'_>| read_holders(connection, age, transactions);
+    outbox.with_session(|pooled| pooled.session.on_connection(LOOKING_FOR_SNAPSHOTS, read))
 }
 
 pub(in crate::outbox) fn read_holders(
-    client: &mut Client,
+    connection: &mut Connection<'_>,
     age: Duration,
     transactions: u64,
-) -> std::result::Result<Vec<OldSnapshot>, postgres::Error> {
+) -> Result<Vec<OldSnapshot>> {
     let least = values![seconds = seconds(age), transactions = bigint(transactions)];
-    client.rows(sql::status::OLD_SNAPSHOTS, least)?.iter().map(holder).collect()
+    let holders = connection
+        .look_up(sql::status::OLD_SNAPSHOTS, least)
+        .and_then(|rows| rows.iter().map(holder).collect());
+    holders.map_err(|error| failure(LOOKING_FOR_SNAPSHOTS, &error))
 }
 
 /// A snapshot counts as old once it has held up vacuum for this long.

@@ -21,9 +21,13 @@ use super::{Values, render, session};
 /// worthwhile for a session that takes only a few large claims.
 const RUNS_BEFORE_PREPARING: u32 = 24;
 
-/// A statement that each poll repeats is prepared after only this many runs. A session lives for 30 seconds, so at one
-/// poll a second it would otherwise plan that statement for most of its life.
+/// A statement that each poll repeats is prepared after only this many runs. A session may end after 30 seconds, so
+/// at one poll a second it would otherwise plan that statement for most of its life.
 const POLLS_BEFORE_PREPARING: u32 = 2;
+
+/// A session that is meant to be kept prepares each statement at its second run, until it has seen this many
+/// statements. Each prepared statement takes memory on the server, and each of a thousand tenants has its own.
+const PREPARED_EARLY_MAX: usize = 64;
 
 /// True once an error has shown that a prepared statement was sent to a different server session, which means that
 /// there is an undetected pooler. New sessions would fail in the same way, so the process prepares nothing after that.
@@ -37,6 +41,7 @@ static HAS_MET_POOLER: AtomicBool = AtomicBool::new(false);
 #[derive(Debug, Default)]
 pub(crate) struct Prepared {
     uses: Option<HashMap<u64, Use>>,
+    is_for_long: bool,
 }
 
 #[derive(Debug, Default)]
@@ -68,10 +73,26 @@ impl Prepared {
         }
     }
 
+    /// Works like [`Prepared::allow`], for a session that is meant to be kept for many minutes.
+    pub(crate) fn allow_for_long(&mut self) {
+        self.allow();
+        self.is_for_long = self.uses.is_some();
+    }
+
+    pub(crate) fn is_for_long(&self) -> bool {
+        self.is_for_long
+    }
+
+    /// Returns after how many runs a statement is prepared, for which `usual` is the number in other sessions.
+    fn runs_before(&self, usual: u32) -> u32 {
+        let has_room = self.uses.as_ref().is_some_and(|uses| uses.len() < PREPARED_EARLY_MAX);
+        if self.is_for_long && has_room { 1 } else { usual }
+    }
+
     /// Removes all statements from the session, which then prepares nothing until [`Prepared::allow`] is called again.
     pub(crate) fn deallocate(&mut self, client: &mut Client) -> Result<(), postgres::Error> {
         // The client closes a statement of the protocol when that statement is dropped.
-        let uses = self.uses.take().unwrap_or_default();
+        let uses = std::mem::take(self).uses.unwrap_or_default();
         let names = uses.into_values().filter_map(|known| known.name);
         let statements: Vec<_> = names.map(|name| format!("deallocate {name}")).collect();
         client.batch_execute(&statements.join(";\n"))
@@ -110,6 +131,7 @@ impl Prepared {
         parameters: &[(&(dyn ToSql + Sync), Type)],
         runs_before: u32,
     ) -> Result<Option<Statement>, postgres::Error> {
+        let runs_before = self.runs_before(runs_before);
         let Some(uses) = self.uses.as_mut() else { return Ok(None) };
         let known = uses.entry(hash(text)).or_default();
         known.runs = known.runs.saturating_add(1);
@@ -169,6 +191,7 @@ impl Prepared {
 
     /// Counts a run of a [`Step`]. Returns the step's name if it is prepared, and whether to prepare it now.
     fn count_run(&mut self, text: &str, runs_before: u32) -> (Option<String>, bool) {
+        let runs_before = self.runs_before(runs_before);
         let Some(uses) = self.uses.as_mut() else { return (None, false) };
         if has_moving_constant(text) {
             return (None, false);
@@ -183,8 +206,8 @@ impl Prepared {
     /// Returns whether `error` may come from a prepared statement that no longer works. A migration may have changed
     /// the type of a column that it returns, or a pooler was not recognised. The work then succeeds on a new session.
     pub(crate) fn is_outdated(&self, error: &postgres::Error) -> bool {
-        let may_have_prepared =
-            self.uses.iter().flatten().any(|(_, known)| known.runs > POLLS_BEFORE_PREPARING);
+        let may_have_prepared = self.is_for_long
+            || self.uses.iter().flatten().any(|(_, known)| known.runs > POLLS_BEFORE_PREPARING);
         if !may_have_prepared {
             return false;
         }

@@ -1,6 +1,6 @@
 //! Reads the table's columns, and checks whether a relay can work with them.
 //!
-//! Each session reads the columns once, so that a missing table or column causes one clear error, and not an obscure
+//! A session reads the columns before its first use, so that a missing table or column causes one clear error, and not an obscure
 //! failure in a later statement.
 
 use std::time::Duration;
@@ -194,8 +194,7 @@ impl TableDefinition {
     /// type.
     pub(crate) fn read(connection: &mut Connection<'_>, table: &TableName) -> Result<Self> {
         let mut read = |statement: &str| -> QueryResult<Vec<Column>> {
-            let rows =
-                connection.ask("", |client| client.rows(statement, values![table = quoted_table(table)]))?;
+            let rows = connection.look_up(statement, values![table = quoted_table(table)])?;
             rows.iter().map(Column::read).collect()
         };
         let columns = match read(&sql::with_parts(sql::table::COLUMNS)) {

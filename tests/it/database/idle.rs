@@ -161,15 +161,15 @@ fn a_wake_up_and_a_poll_beside_a_scheduled_event_do_not_ask_whether_the_table_is
 }
 
 #[test]
-fn an_idle_poll_of_a_source_has_one_transaction_block_and_a_moved_row_is_claimed_directly() {
+fn an_idle_poll_of_a_source_takes_one_round_trip_and_a_moved_row_is_claimed_directly() {
     let mut day = Day::new();
     day.world.sql("create table app (id serial, sent bool default false)");
     day.world.configure(&format!("{SOURCE}event_type = \"'{}'\"", day.queue));
     let relay = day.start();
     let of_outbox = format!("{SETTINGS}execute ");
-    let poll = wait_for_round_trips(&day, &[&of_outbox, "select", "begin", &of_outbox]);
+    let poll = wait_for_round_trips(&day, &[&of_outbox, "begin", &of_outbox, "begin"]);
     for text in ["lock_timeout", "jit", "\ncommit"] {
-        assert_eq!(poll.concat().matches(text).count(), 1, "{text} in {poll:?}");
+        assert_eq!(poll[..2].concat().matches(text).count(), 1, "{text} in {poll:?}");
     }
 
     wait_until("a claim directly follows a move", DEADLINE, || {

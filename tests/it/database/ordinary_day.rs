@@ -68,7 +68,7 @@ impl Day {
         wait_until("the relay polls", DEADLINE, || (polls() >= POLLS).then_some(()));
     }
 
-    /// Ends the sessions of a relay's role, which would otherwise last for 30 seconds.
+    /// Ends the sessions of a relay's role, which would otherwise be checked only after 30 seconds.
     pub fn end_sessions_of(&mut self, role: &str) {
         self.world
             .sql(&format!("select pg_terminate_backend(pid) from pg_stat_activity where usename = '{role}'"));

@@ -5,7 +5,7 @@ use crate::harness::{Postgres, PostgresOptions, Servers, wait_until};
 use crate::world::{DEADLINE, World, init};
 
 /// This statement ends all sessions that would delay a shutdown, except the relay's.
-const TERMINATE_OTHERS: &str = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
+pub(super) const TERMINATE_OTHERS: &str = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
     where application_name <> 'outboxd' and backend_type = 'client backend' and pid <> pg_backend_pid()";
 
 fn restarted_by(signal: &str) {

@@ -4,6 +4,7 @@ mod connection_limit;
 mod drains;
 mod frozen;
 mod idle;
+mod kept_sessions;
 mod mute;
 mod plans;
 mod silence;
