@@ -59,12 +59,19 @@ select
     current_setting('transaction_timeout', true) is not null as has_transaction_timeout
 
 -- name: origin
--- Returns a text that differs between two logins if they have reached different servers, roles, databases or schemas, or
--- if ALTER ROLE or ALTER DATABASE has changed a setting between them. The server applies such a setting only at a login.
+-- Returns a text that differs between two logins if a session of the first may not do what the second would do.
+-- $table text: the outbox's quoted name
 -- Locks: none.
 select concat_ws(
     ' ', pg_postmaster_start_time(), inet_server_addr(), inet_server_port(), session_user, current_user, current_database(),
-    current_setting('search_path'), array(select xmin from pg_db_role_setting)
+    current_setting('search_path'),
+    -- The advisory locks of `peers::meet` belong to the table that had this name when they were taken.
+    to_regclass($table)::oid,
+    -- The server applies the settings of ALTER ROLE and ALTER DATABASE only at a login.
+    hashtext(array(select xmin from pg_db_role_setting)::text),
+    -- A prepared statement keeps its row security policies, even if a change of a role means that others apply.
+    hashtext(array(select xmin from pg_auth_members)::text),
+    hashtext(array(select (rolsuper, rolbypassrls, rolinherit) from pg_roles)::text)
 )
 
 -- part: has_no_pooler

@@ -74,7 +74,8 @@ pub(super) fn start(shared: &SharedNumbers, mut outbox: Outbox, stop: Stop) -> s
     Ok(())
 }
 
-/// Waits for the next sample. The session is looked after meanwhile, because a smart shutdown of the server waits for it.
+/// Waits for the next sample. The session is looked after meanwhile, because a smart shutdown of the server waits for
+/// it.
 fn pause(outbox: &mut Outbox, stop: &Stop) {
     let end = Instant::now() + SAMPLE_EVERY;
     while Instant::now() < end && !stop.requested() {

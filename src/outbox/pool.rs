@@ -2,8 +2,6 @@
 //! ahead of need during a backlog. The pool does not know what the sessions are used for. `lend.rs` lends them to other
 //! threads.
 
-mod expiry;
-
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Instant;
@@ -26,7 +24,7 @@ use super::table::definition::TableDefinition;
 
 /// During a backlog, the pool opens sessions ahead of need until it has this number, idle or in use. That is one for
 /// each claim that can be open at a time.
-const SESSIONS_MAX: usize = 4;
+pub(super) const SESSIONS_MAX: usize = 4;
 
 /// PostgreSQL fails a statement that tries to lock a row which another transaction has just moved to another partition.
 /// The work is then repeated, at most this number of times. The limit can be high, because each such failure means that
@@ -38,15 +36,15 @@ pub(super) type Preparation = Arc<dyn Fn(&mut PooledSession) -> Result<()> + Sen
 
 /// The idle sessions of an outbox, and the sessions that are being pre-opened for it.
 pub(crate) struct Pool {
-    config: Arc<Settings>,
+    pub(super) config: Arc<Settings>,
     pub(super) prepare: Preparation,
     /// The sessions that are not in use. The last one is taken first.
     pub(crate) idle: Vec<PooledSession>,
     /// The last idle session, once it has expired. It stays open until it is checked again, or the next session is
     /// prepared. A server without free connections would give its place to another client, and a new relay
     /// would find the table unattended.
-    expired: Option<PooledSession>,
-    opening: SessionOpener,
+    pub(super) expired: Option<PooledSession>,
+    pub(super) opening: SessionOpener,
     pub(super) last_login: LastLogin,
     /// This is true within [`Outbox::together`](super::Outbox::together).
     pub(super) is_sharing: bool,
@@ -55,7 +53,7 @@ pub(crate) struct Pool {
     /// The last time at which pre-opening a session failed. The pool does not try again for [`LOGIN_EVERY`].
     preopen_failed: Option<Instant>,
     /// Each session holds a weak reference to this value, so the weak count is the number of sessions, idle or in use.
-    members: Arc<()>,
+    pub(super) members: Arc<()>,
 }
 
 /// A database session, together with the SQL statements that were adapted to the table's columns at its last
@@ -78,7 +76,7 @@ pub(crate) struct PooledSession {
     /// Set if the current claim has taken over a transaction that was opened in advance, and so need not send BEGIN.
     pub(super) begun: Option<Begun>,
     pub(super) idle_polls: IdlePolls,
-    _member: Weak<()>,
+    pub(super) _member: Weak<()>,
 }
 
 /// A session that has left the pool, and the result of the work that has run on it.
@@ -299,7 +297,11 @@ impl PooledSession {
         Self::new(opening.open(database)?, database, claim)
     }
 
-    fn new(mut session: DatabaseSession, database: &Database, claim: Option<&Settings>) -> Result<Self> {
+    pub(super) fn new(
+        mut session: DatabaseSession,
+        database: &Database,
+        claim: Option<&Settings>,
+    ) -> Result<Self> {
         let configured = database.clone();
         let age = table::zones::Age::of(claim.and_then(|settings| settings.max_age));
         let definition = session.on_connection("looking at the table", move |connection| {

@@ -43,8 +43,9 @@ const STREAM_LAG: Duration = Duration::from_secs(7);
 /// With a rate limit, a window holds only the events for about this many seconds, so that they are not sent in bursts.
 const BURST_SECONDS: f64 = 0.1;
 
-/// The checkpoint is saved at this interval, and when the replay stops. A replay that is killed repeats what it has sent
-/// since then. Saving takes four round trips, which after each window would be most of the time with a distant database.
+/// The checkpoint is saved at this interval, and when the replay stops. A replay that is killed repeats what it has
+/// sent since then. Saving takes four round trips, which after each window would be most of the time with a distant
+/// database.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 
 const NEEDS_WRITE_PERMISSION: &str = "the broker's user needs the write permission on amq.default";

@@ -13,7 +13,7 @@ use crate::config::Source;
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::pool::{PooledSession, TakenSession};
-use crate::outbox::sql::{Step, Values, quoted_table, survey, values, with_parts};
+use crate::outbox::sql::{Values, quoted_table, survey, values, with_parts};
 
 /// A table of a source, as it was when the survey began.
 pub(super) struct ListedTable {
@@ -61,7 +61,7 @@ fn list(
     tables: Vec<SourceTable>,
     idle_tables: IdleTables,
 ) -> Result<Vec<ListedTable>> {
-    let idle = are_idle(pooled, &tables.iter().collect::<Vec<_>>(), Step::Text)?;
+    let idle = are_idle(pooled, &tables.iter().collect::<Vec<_>>())?;
     let mut wanted = Vec::new();
     for (table, is_idle) in tables.into_iter().zip(idle) {
         if !is_idle || idle_tables == IdleTables::All || wanted.is_empty() {

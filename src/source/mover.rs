@@ -23,7 +23,6 @@ use crate::config::{Settings, Source, TableName};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::pool::{PooledSession, TakenSession};
-use crate::outbox::sql::Step;
 
 /// `move_rows` returns after this time, so that its caller can report the findings. A turn that has begun is finished
 /// first.
@@ -33,8 +32,7 @@ const MOVING_MAX: Duration = Duration::from_secs(10);
 const TURN_ROWS_MIN: usize = 100;
 
 /// While no table has a pending row, the tables are looked up in the catalog only at this interval. The look-up notices
-/// that row security has begun to hide rows. That poll also plans `pending` anew, because a prepared statement keeps the
-/// value of a function that reads the clock and is wrongly declared IMMUTABLE.
+/// that row security has begun to hide rows.
 const IDLE_LOOK_UP: Duration = Duration::from_secs(30);
 
 /// A table is known by the number of its source and by its name, because two sources may share a table.
@@ -104,7 +102,7 @@ impl Mover {
             self.queue.retain(|id| tables.contains_key(id));
             if self.queue.is_empty() {
                 self.queued_at = Some(looked_up_at);
-                self.fill_queue(&mut pooled, &tables, Step::Text)?;
+                self.fill_queue(&mut pooled, &tables)?;
                 // Only a look-up finds a new tenant, whose first rows must not wait.
                 if self.queue.is_empty() && !config.sources.iter().any(has_tenants) {
                     self.idle_tables = Some(IdleTables { tables: tables.clone(), looked_up_at });
@@ -168,7 +166,7 @@ impl Mover {
         self.queued_at = Some(Instant::now());
         let taken = outbox.pool.take_session(|pooled| {
             pooled.session.ensure_writable()?;
-            self.fill_queue(pooled, &idle.tables, Step::OfEachPoll)
+            self.fill_queue(pooled, &idle.tables)
         })?;
         outbox.pool.idle.push(taken.pooled);
         self.idle_tables = self.queue.is_empty().then_some(idle);
@@ -190,12 +188,11 @@ impl Mover {
         Ok(all)
     }
 
-    /// Queues the tables that need a turn, and forgets the tables that are gone. `step` is as in [`are_idle`].
+    /// Queues the tables that need a turn, and forgets the tables that are gone.
     fn fill_queue(
         &mut self,
         pooled: &mut PooledSession,
         tables: &BTreeMap<TableId, SourceTable>,
-        step: fn(String) -> Step,
     ) -> Result<()> {
         let is_first_poll = self.tables.is_empty();
         let mut before = std::mem::take(&mut self.tables);
@@ -218,7 +215,7 @@ impl Mover {
 
         // Most tables have no pending rows. One query checks many tables at once, which saves giving each a turn.
         let caught_up_tables: Vec<_> = caught_up.iter().map(|(_, table)| *table).collect();
-        let idle = are_idle(pooled, &caught_up_tables, step)?;
+        let idle = are_idle(pooled, &caught_up_tables)?;
         let mut last_source = None;
         for ((id, table), mut is_idle) in caught_up.into_iter().zip(idle) {
             // Tenants' tables are alike, so a source's first one stands for all. Its turn reports the refusal.

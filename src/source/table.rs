@@ -71,22 +71,17 @@ fn tables_with(
 }
 
 /// Returns for each table whether it certainly has no pending row. Under row security that is never certain.
-/// `step` says whether the question about the last table may be prepared. Most relays have no other table.
-pub(super) fn are_idle(
-    pooled: &mut PooledSession,
-    tables: &[&SourceTable],
-    step: fn(String) -> Step,
-) -> Result<Vec<bool>> {
+/// The questions are not prepared, because a plan that was made for an empty table would scan a full one.
+pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
     for tables in tables.chunks(TABLES_PER_QUERY) {
-        let Some((last, others)) = tables.split_last() else { continue };
-        let mut questions = Vec::new();
-        for table in others {
-            let question = table.sql(source::HAS_PENDING);
-            questions.push(Step::Text(render(source::RELEASING_LOCKS, &[("statement", &question)])));
-        }
+        let Some(last) = tables.last() else { continue };
+        let mut questions: Vec<_> = tables.iter().map(|table| table.sql(source::HAS_PENDING)).collect();
         // The commit releases the locks of the last table.
-        questions.push(step(last.sql(source::HAS_PENDING)));
+        for question in questions.iter_mut().rev().skip(1) {
+            *question = render(source::RELEASING_LOCKS, &[("statement", question)]);
+        }
+        let questions = questions.into_iter().map(Step::Text).collect();
         match transaction::ask_at_once(pooled, &last.found.name, questions) {
             Ok(answers) => idle.extend(answers.iter().map(|row| matches!(row.try_get(0), Ok(Some("f"))))),
             Err(fault) => {

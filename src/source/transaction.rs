@@ -125,7 +125,7 @@ pub(super) fn run_at_once(
 fn begin(pooled: &PooledSession, access: Access) -> String {
     let (access_mode, planning) = match access {
         Access::Scan => ("read only", None),
-        // Other sessions prepare nothing, and share a transaction with the questions that scan.
+        // A command prepares nothing. Without this setting, its question shares a transaction with those that scan.
         Access::Catalog => ("read only", pooled.is_direct.then_some(session::GENERIC_PLAN)),
         Access::Read => ("read only", Some(source::BY_CTID)),
         Access::Write => ("", Some(source::BY_CTID)),

@@ -31,8 +31,8 @@ pub(crate) enum Commits {
     Hanging,
 }
 
-/// Says which server a login has reached, as which role, and with which settings. A session does the same as any newer
-/// one with an equal origin.
+/// Says which server and table a login has reached, as which role, and with which settings. A session does the same as
+/// any newer one with an equal origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Origin {
     /// The result of `sql::session::ORIGIN`.

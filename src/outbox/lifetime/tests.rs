@@ -16,7 +16,7 @@ struct Server {
     sessions: usize,
 }
 
-/// Does with the lifetime of one session what `pool/expiry.rs` does.
+/// Does with the lifetime of one session what `expiry.rs` does.
 struct Session {
     lifetime: Lifetime,
     /// The number of changes before the session's login.

@@ -1,7 +1,7 @@
 //! Reads the table's columns, and checks whether a relay can work with them.
 //!
-//! A session reads the columns before its first use, so that a missing table or column causes one clear error, and not an obscure
-//! failure in a later statement.
+//! A session reads the columns before its first use, so that a missing table or column causes one clear error, and not
+//! an obscure failure in a later statement.
 
 use std::time::Duration;
 

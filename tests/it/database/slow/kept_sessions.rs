@@ -73,6 +73,44 @@ fn a_kept_session_ends_when_a_setting_of_its_role_changes() {
     assert_eq!(lines(&relay, "outage"), 0, "{relay}");
 }
 
+/// The server does not plan a prepared statement again after such a change.
+#[test]
+fn a_relay_sees_hidden_events_once_its_role_bypasses_row_security() {
+    sees_hidden_events_after("alter role ROLE bypassrls");
+}
+
+#[test]
+fn a_relay_sees_hidden_events_once_its_role_is_a_member_of_one_that_a_policy_names() {
+    sees_hidden_events_after("grant readers to ROLE");
+}
+
+fn sees_hidden_events_after(change: &str) {
+    let server = Postgres::start(&PostgresOptions::default());
+    let mut world = World::on(server.database_from("outbox", init), amqp_url());
+    let queue = world.queue();
+    let role = world.create_role("select, update");
+    world.database.url = role.url;
+    world.sql(
+        "create role readers;
+         alter table event_outbox enable row level security;
+         create policy of_readers on event_outbox to readers using (true)",
+    );
+    let relay = world.start(&RUN);
+    kept_sessions(&mut world, 1);
+    world.sql(&change.replace("ROLE", &role.name));
+    goes_on(&mut world, &queue, &relay);
+}
+
+#[test]
+fn a_relay_does_not_stay_visible_on_a_table_that_has_lost_its_name() {
+    let server = Postgres::start(&PostgresOptions::default());
+    let mut world = World::on(server.database_from("outbox", init), amqp_url());
+    let _relay = world.start(&RUN);
+    let pid = kept_sessions(&mut world, 1)[0];
+    world.sql("alter table event_outbox rename to old; create table event_outbox (like old including all)");
+    wait_for_end(&mut world, pid);
+}
+
 /// The old server goes on accepting writes, so only a login can tell the two apart.
 #[test]
 fn a_kept_session_ends_when_a_login_reaches_another_server() {

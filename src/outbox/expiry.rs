@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use super::{Pool, PooledSession, SESSIONS_MAX};
+use super::connect::session::DatabaseSession;
+use super::connect::target::Origin;
+use super::lifetime::Lifetime;
+use super::pool::{Pool, PooledSession, SESSIONS_MAX};
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::outbox::connect::session::DatabaseSession;
-use crate::outbox::connect::target::Origin;
-use crate::outbox::lifetime::Lifetime;
 
 impl Pool {
-    /// Keeps, replaces or closes a session that has expired. An owner that pauses for long calls this meanwhile, so that
-    /// its session does not delay a smart shutdown of the server.
+    /// Keeps, replaces or closes a session that has expired. An owner that pauses for long calls this meanwhile, so
+    /// that its session does not delay a smart shutdown of the server.
     pub(crate) fn tend(&mut self) {
         self.refresh();
         if self.expired.is_some() {
@@ -61,7 +61,7 @@ impl Pool {
     fn log_in(&mut self, may_keep: bool) -> Result<(DatabaseSession, Option<Origin>)> {
         let began = clock::now();
         let mut session = self.opening.open(&self.config.database)?;
-        let origin = may_keep.then(|| session.origin().ok()).flatten();
+        let origin = may_keep.then(|| session.origin(&self.config.database.table).ok()).flatten();
         if let Some(origin) = &origin {
             self.last_login.record(origin.clone(), began);
         }
