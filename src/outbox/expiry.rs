@@ -6,7 +6,6 @@ use super::connect::session::DatabaseSession;
 use super::connect::target::Origin;
 use super::lifetime::Lifetime;
 use super::pool::{Pool, PooledSession, SESSIONS_MAX};
-use crate::clock;
 use crate::error::{Error, Result};
 
 impl Pool {
@@ -59,11 +58,10 @@ impl Pool {
 
     /// Opens a session, and reads its origin if `may_keep` is true. If the role may not read that, no session is kept.
     fn log_in(&mut self, may_keep: bool) -> Result<(DatabaseSession, Option<Origin>)> {
-        let began = clock::now();
         let mut session = self.opening.open(&self.config.database)?;
         let origin = may_keep.then(|| session.origin(&self.config.database.table).ok()).flatten();
         if let Some(origin) = &origin {
-            self.last_login.record(origin.clone(), began);
+            self.last_login.record(origin.clone());
         }
         Ok((session, origin))
     }

@@ -30,9 +30,9 @@ const ROWS_MAX: usize = 1_000;
 pub(crate) struct LastLogin(Arc<Mutex<Option<(Origin, Instant)>>>);
 
 impl LastLogin {
-    /// Records a login that began at `began`.
-    pub(super) fn record(&self, origin: Origin, began: Instant) {
-        *self.lock() = Some((origin, began));
+    /// Records a login that has just ended.
+    pub(super) fn record(&self, origin: Origin) {
+        *self.lock() = Some((origin, clock::now()));
     }
 
     pub(super) fn is_recent(&self) -> bool {
@@ -40,7 +40,7 @@ impl LastLogin {
     }
 
     fn recent(&self) -> Option<(Origin, Instant)> {
-        self.lock().clone().filter(|(_, began)| clock::since(*began) < LOGIN_EVERY)
+        self.lock().clone().filter(|(_, ended)| clock::since(*ended) < LOGIN_EVERY)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<(Origin, Instant)>> {
@@ -81,11 +81,11 @@ impl Lifetime {
 
     /// Returns the session's further lifetime, or `None` unless `login` lets the session be kept.
     pub(super) fn extended(&self, login: &LastLogin) -> Option<Self> {
-        let (origin, began) = login.recent()?;
+        let (origin, confirmed) = login.recent()?;
         let is_fit = !self.is_busy()
             && clock::since(self.opened) < KEPT_MAX
             && clock::since(self.confirmed) < UNCHECKED_MAX;
-        (is_fit && self.origin == Some(origin)).then(|| Self { confirmed: began, ..self.clone() })
+        (is_fit && self.origin == Some(origin)).then(|| Self { confirmed, ..self.clone() })
     }
 }
 

@@ -30,7 +30,7 @@ impl Server {
     fn log_in(&mut self) -> Origin {
         let origin = Origin::named(self.changes.len());
         self.logins += 1;
-        self.last_login.record(origin.clone(), clock::now());
+        self.last_login.record(origin.clone());
         origin
     }
 
