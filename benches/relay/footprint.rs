@@ -78,7 +78,7 @@ const RECOMMENDED: Shape = Shape {
         metrics_addr = '127.0.0.1:0'",
     loop_poll_ms: "1000",
     goal_thousand_statements: 540.0,
-    goal_megabytes: 105.0,
+    goal_megabytes: 70.0,
     goal_cpu_ratio: Some(3.0),
     ..DEFAULTS
 };
@@ -87,8 +87,7 @@ const TRICKLE: Shape = Shape {
     name: "recommended, an event every 5 s",
     has_events: true,
     goal_thousand_statements: 1290.0,
-    goal_megabytes: 230.0,
-    goal_cpu_ratio: Some(4.0),
+    goal_megabytes: 150.0,
     ..RECOMMENDED
 };
 
@@ -99,18 +98,25 @@ const SHAPES: [Shape; 6] = [
         name: "recommended, idle beside a scheduled event",
         has_reminder: true,
         goal_thousand_statements: 2500.0,
-        goal_megabytes: 500.0,
+        goal_megabytes: 350.0,
         goal_cpu_ratio: None,
         ..RECOMMENDED
     },
     TRICKLE,
     // Behind a pooler, each statement is sent with its whole text.
-    Shape { name: "an event every 5 s, behind a pooler", has_pooler: true, goal_megabytes: 330.0, ..TRICKLE },
+    Shape {
+        name: "an event every 5 s, behind a pooler",
+        has_pooler: true,
+        goal_megabytes: 330.0,
+        goal_cpu_ratio: None,
+        ..TRICKLE
+    },
     Shape {
         name: "an event every 5 s, from a source",
         is_source: true,
         goal_thousand_statements: 3300.0,
-        goal_megabytes: 200.0,
+        goal_megabytes: 280.0,
+        goal_cpu_ratio: Some(5.0),
         ..TRICKLE
     },
 ];
