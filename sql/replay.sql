@@ -1,12 +1,19 @@
 -- These statements fetch the events of a replay, and keep its checkpoint.
 
 -- name: sizes
--- Returns how many bytes each of the given rows brings into memory when it is fetched.
+-- Returns how many bytes each of the given rows brings into memory when it is fetched. The size of a JSON value is known
+-- only once it is converted to text, which is slow. So the size is null for the rows after the first $bytes_max stored bytes.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
-select id::bigint, {size} as size
-from {table} as outbox
-where id = any($ids)
+-- $bytes_max int8
+select id::bigint, case when coalesce(stored_before, 0) <= $bytes_max then {size} end as size
+from (
+    select id, payload, headers, sum(pg_column_size(payload)::int8 + coalesce(pg_column_size(headers), 0)) over (
+        order by outbox.id rows between unbounded preceding and 1 preceding
+    ) as stored_before
+    from {table} as outbox
+    where id = any($ids)
+) as outbox
 order by outbox.id
 
 -- name: fetch

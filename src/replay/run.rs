@@ -24,9 +24,6 @@ use crate::publisher::{self, CLOSE_MAX, Job, JobId, JobResult, NodeOrder, QueueC
 /// If the replay has a list of row ids, it looks them up in batches of this size.
 const ROWS_AT_ONCE: usize = 900;
 
-/// One question fetches at most this many rows, unless a window has more.
-const FETCHED_ROWS_MAX: usize = 1_000;
-
 /// The result names at most this many refused events, and as many erased ones.
 const ROWS_SHOWN: usize = 10;
 
@@ -65,9 +62,6 @@ struct ReplayRun<'a> {
     sent_when_seen: u64,
     /// The number of events that were read from the outbox.
     fetched: u64,
-    /// True if the last rows together had at most `window_bytes`. The server may have to read a payload to tell its
-    /// size, so it is asked about many rows only then.
-    are_events_small: bool,
     /// The earliest time at which the rate limit allows the next window to be sent.
     next_window: Instant,
     /// The number of batches that were handed to the broker connection. Each job id includes this number, so that a
@@ -115,7 +109,6 @@ pub(super) fn run(
         seen_counts: counts,
         sent_when_seen: 0,
         fetched: 0,
-        are_events_small: false,
         next_window: Instant::now(),
         waves: 0,
         replayed,
@@ -255,42 +248,46 @@ impl ReplayRun<'_> {
         is_turned_away && self.replayed.sent == 0 && self.replayed.resumed.is_none()
     }
 
-    /// Sends these rows, window by window. Returns whether the replay should continue.
-    fn page(&mut self, mut rows: &[i64]) -> Result<bool> {
+    /// Sends these rows. Returns whether the replay should continue.
+    fn page(&mut self, rows: &[i64]) -> Result<bool> {
         self.keep_up()?;
-        let Settings { window, window_bytes, .. } = *self.config;
-        let rate = match self.replay.rate {
-            Some(rate) if !self.replay.dry_run => rate,
-            _ => f64::INFINITY,
-        };
-        let window_rows = window.min((rate * BURST_SECONDS) as usize).max(1);
-        while !rows.is_empty() {
-            // One question fetches several windows of small events, as far as the rate allows them in the next second.
-            let ahead = if self.are_events_small { FETCHED_ROWS_MAX.min(rate as usize) } else { 0 };
-            let (next, rest) = rows.split_at(ahead.max(window_rows).min(rows.len()));
-            rows = rest;
-            // The pause comes before the first question, whose transaction would otherwise stay open in it.
-            self.pause_until(self.next_window)?;
-            let batches = published::by_size(&mut self.store.outbox, next, window_bytes)?;
-            self.are_events_small = batches.len() <= 1;
-            for rows in batches {
+        // One question fetches several windows, as far as the rate allows them in the next second.
+        for mut rows in rows.chunks((self.rate() as usize).max(1)) {
+            while !rows.is_empty() {
+                // The pause comes before the first question, whose transaction would otherwise stay open in it.
                 self.pause_until(self.next_window)?;
-                let mut events = self.fetch(&rows)?.into_iter();
-                let fetched = Instant::now();
-                while events.len() > 0 {
+                for batch in published::by_size(&mut self.store.outbox, &mut rows, self.config.window_bytes)?
+                {
                     self.pause_until(self.next_window)?;
-                    let began = Instant::now();
-                    let sent_before = self.replayed.sent;
-                    self.window(ReplayWindow::new(events.by_ref().take(window_rows), fetched))?;
-                    let sent = self.replayed.sent - sent_before;
-                    self.next_window = began + Duration::from_secs_f64(sent as f64 / rate);
-                    if self.is_stopped() {
+                    let events = self.fetch(&batch)?;
+                    if !self.windows(events)? {
                         return Ok(false);
                     }
                 }
             }
         }
         Ok(true)
+    }
+
+    /// Returns the limit in events per second.
+    fn rate(&self) -> f64 {
+        self.replay.rate.filter(|_| !self.replay.dry_run).unwrap_or(f64::INFINITY)
+    }
+
+    /// Sends events that have just been fetched, window by window. Returns whether the replay should continue.
+    fn windows(&mut self, events: Vec<Row>) -> Result<bool> {
+        let fetched = Instant::now();
+        let window_rows = self.config.window.min((self.rate() * BURST_SECONDS) as usize).max(1);
+        let mut events = events.into_iter();
+        while events.len() > 0 && !self.is_stopped() {
+            self.pause_until(self.next_window)?;
+            let began = Instant::now();
+            let sent_before = self.replayed.sent;
+            self.window(ReplayWindow::new(events.by_ref().take(window_rows), fetched))?;
+            let sent = self.replayed.sent - sent_before;
+            self.next_window = began + Duration::from_secs_f64(sent as f64 / self.rate());
+        }
+        Ok(!self.is_stopped())
     }
 
     fn fetch(&mut self, rows: &[i64]) -> Result<Vec<Row>> {

@@ -14,7 +14,7 @@ use crate::event::{Event, Reason, Row};
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::reader;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::{self, values};
+use crate::outbox::sql::{self, bigint, values};
 
 const FETCHING: &str = "fetching events to replay";
 
@@ -48,18 +48,25 @@ pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<F
     FilterCursor::open(outbox, selection, span.began)
 }
 
-/// Splits `rows` into consecutive batches of at most `bytes_max` bytes. A larger row gets a batch of its own.
-pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Result<Vec<Vec<i64>>> {
-    let query = Query::new(FETCHING, sql::replay::SIZES, values![ids = rows.to_vec()]);
+/// Takes at least one of `rows` from their front, and splits the rows taken into consecutive batches of at most
+/// `bytes_max` bytes. A larger row gets a batch of its own.
+pub(crate) fn by_size(outbox: &mut Outbox, rows: &mut &[i64], bytes_max: usize) -> Result<Vec<Vec<i64>>> {
+    let all = std::mem::take(rows);
+    let query =
+        Query::new(FETCHING, sql::replay::SIZES, values![ids = all.to_vec(), bytes_max = bigint(bytes_max)]);
     let Ok(sized) = query.attempt(outbox)? else {
-        return Ok(rows.iter().map(|row| vec![*row]).collect());
+        return Ok(all.iter().map(|row| vec![*row]).collect());
     };
 
     let mut batches: Vec<Vec<i64>> = Vec::new();
     let mut bytes = 0;
     for row in sized {
         let id = row.get("id")?;
-        let size = row.count("size")?;
+        let Some(size) = row.get::<Option<i64>>("size")?.map(i64::unsigned_abs) else {
+            let last_taken = batches.last().and_then(|batch| batch.last());
+            (_, *rows) = all.split_at(all.partition_point(|row| Some(row) <= last_taken).max(1));
+            break;
+        };
         bytes += size;
         match batches.last_mut() {
             Some(batch) if bytes <= bytes_max as u64 => batch.push(id),

@@ -162,9 +162,20 @@ fn a_replay_reports_events_that_are_purged_or_retried_while_it_runs_as_gone() {
     let replayed = replay.run_with(&with_window(&shop, 4), |_| {
         shop.sql("delete from event_outbox where id = 6");
         shop.set("status = 'FAILED', published_at = null where id = 5");
+        // The replay has fetched all rows at once, and relies on that for two seconds.
+        sleep(Duration::from_millis(2100));
         true
     });
     assert_eq!(replayed.map(|it| (it.sent, it.gone, it.is_complete())), Ok((4, 3, false)));
+}
+
+#[test]
+fn a_replay_sends_each_event_once_if_it_fetches_only_a_few_at_a_time() {
+    let mut shop = Shop::with(40);
+    shop.set("payload = repeat(md5(id::text), (id * 37 % 90)::int * (id % 3)::int)");
+    shop.sql("delete from event_outbox where id = 20");
+    shop.json(0, &format!("{REPLAY} --window-bytes 2KiB"), json!({ "sent": 39 }));
+    assert_eq!(shop.arrivals(), named((1..=40).filter(|id| *id != 20)));
 }
 
 #[test]
@@ -232,7 +243,6 @@ mod slow {
         assert!(output.code == Some(75) && output.stdout.contains("left 1 event: covered"), "{output:?}");
     }
 
-    /// The first window is fetched alone, and the other events are fetched together.
     #[test]
     fn a_replay_fetches_waiting_events_again_and_saves_its_progress_after_a_few_seconds() {
         let mut shop = Shop::with(8);
