@@ -159,7 +159,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
         Ok(())
     }
 
-    /// Reports the other relays that a new session has found. Stage 1 is only a shortcut, so unlike a relay it yields
+    /// Reports the other relays that a session has found. Stage 1 is only a shortcut, so unlike a relay it yields
     /// to a relay that has begun to work with another broker.
     pub(super) fn saw_peers(&mut self, peers: &Peers, mode: DrainMode) {
         let node = self.link.connection.as_ref().and_then(Connection::node);

@@ -1,6 +1,6 @@
-//! Lets the relays of one table see each other. With one statement, each new session announces a few facts about its
-//! relay through advisory locks, and compares them with the facts that other relays announce. `diagnosis/split.rs`
-//! judges the differences.
+//! Lets the relays of one table see each other. With one statement, a session announces a few facts about its relay
+//! through advisory locks, and compares them with the facts that other relays announce. It does so after each check of
+//! the table. `diagnosis/split.rs` judges the differences.
 
 use std::time::{Duration, Instant};
 

@@ -15,7 +15,7 @@ use crate::outbox::connect::failure::failure;
 pub(crate) const WHAT: &str = "looking at the table";
 
 /// Returns the findings of the quick checks. If one of them is an error, the relay can send no event.
-/// The columns are not read again, because the session has read them when it was opened.
+/// The columns are not read again, because the session has read them at its last check.
 pub(crate) fn quick_findings(outbox: &mut Outbox) -> Result<Vec<Finding>> {
     let settings = outbox.config.clone();
     outbox.with_session(|pooled| {
