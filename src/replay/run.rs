@@ -249,20 +249,25 @@ impl ReplayRun<'_> {
     }
 
     /// Sends these rows. Returns whether the replay should continue.
-    fn page(&mut self, rows: &[i64]) -> Result<bool> {
+    fn page(&mut self, mut rows: &[i64]) -> Result<bool> {
         self.keep_up()?;
         // One question fetches several windows, as far as the rate allows them in the next second.
-        for mut rows in rows.chunks((self.rate() as usize).max(1)) {
-            while !rows.is_empty() {
-                // The pause comes before the first question, whose transaction would otherwise stay open in it.
+        let rows_max = (self.rate() as usize).max(1);
+        let mut rows_ahead = rows_max;
+        while !rows.is_empty() {
+            // The pause comes before the first question, whose transaction would otherwise stay open in it.
+            self.pause_until(self.next_window)?;
+            let (offered, _) = rows.split_at(rows_ahead.min(rows.len()));
+            let (taken, batches) =
+                published::by_size(&mut self.store.outbox, offered, self.config.window_bytes)?;
+            (_, rows) = rows.split_at(taken);
+            // The server looks up every row that it is offered, although only a few large ones are taken.
+            rows_ahead = rows_max.min(2 * taken);
+            for batch in batches {
                 self.pause_until(self.next_window)?;
-                for batch in published::by_size(&mut self.store.outbox, &mut rows, self.config.window_bytes)?
-                {
-                    self.pause_until(self.next_window)?;
-                    let events = self.fetch(&batch)?;
-                    if !self.windows(events)? {
-                        return Ok(false);
-                    }
+                let events = self.fetch(&batch)?;
+                if !self.windows(events)? {
+                    return Ok(false);
                 }
             }
         }

@@ -48,14 +48,13 @@ pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<F
     FilterCursor::open(outbox, selection, span.began)
 }
 
-/// Takes at least one of `rows` from their front, and splits the rows taken into consecutive batches of at most
-/// `bytes_max` bytes. A larger row gets a batch of its own.
-pub(crate) fn by_size(outbox: &mut Outbox, rows: &mut &[i64], bytes_max: usize) -> Result<Vec<Vec<i64>>> {
-    let all = std::mem::take(rows);
+/// Takes at least one of `rows` from their front. Returns the number of rows taken, and consecutive batches of them
+/// that have at most `bytes_max` bytes. A larger row gets a batch of its own.
+pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Result<(usize, Vec<Vec<i64>>)> {
     let query =
-        Query::new(FETCHING, sql::replay::SIZES, values![ids = all.to_vec(), bytes_max = bigint(bytes_max)]);
+        Query::new(FETCHING, sql::replay::SIZES, values![ids = rows.to_vec(), bytes_max = bigint(bytes_max)]);
     let Ok(sized) = query.attempt(outbox)? else {
-        return Ok(all.iter().map(|row| vec![*row]).collect());
+        return Ok((rows.len(), rows.iter().map(|row| vec![*row]).collect()));
     };
 
     let mut batches: Vec<Vec<i64>> = Vec::new();
@@ -64,8 +63,7 @@ pub(crate) fn by_size(outbox: &mut Outbox, rows: &mut &[i64], bytes_max: usize) 
         let id = row.get("id")?;
         let Some(size) = row.get::<Option<i64>>("size")?.map(i64::unsigned_abs) else {
             let last_taken = batches.last().and_then(|batch| batch.last());
-            (_, *rows) = all.split_at(all.partition_point(|row| Some(row) <= last_taken).max(1));
-            break;
+            return Ok((rows.partition_point(|row| Some(row) <= last_taken).max(1), batches));
         };
         bytes += size;
         match batches.last_mut() {
@@ -76,7 +74,7 @@ pub(crate) fn by_size(outbox: &mut Outbox, rows: &mut &[i64], bytes_max: usize) 
             }
         }
     }
-    Ok(batches)
+    Ok((rows.len(), batches))
 }
 
 /// Fails if the settings make the relay delete each event as soon as it is confirmed. An audit or a replay would then
