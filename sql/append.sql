@@ -46,3 +46,9 @@ order by event.number
 -- Locks: an advisory lock for each key, until the transaction ends. The caller's lock_timeout bounds the wait.
 -- $keys text[]
 select {function}($keys)
+
+-- name: cancel
+-- Cancels an event, in the caller's transaction.
+-- Locks: the event's row, until the transaction ends. The statement waits while a relay is sending the event.
+-- $event_id text
+select {function}($event_id)

@@ -125,6 +125,25 @@ if exists (
     return;
 end if;
 
+-- part: close_canceller
+-- Gives the function {canceller} to the table's owner, as whom it runs. If that function is new, takes from PUBLIC and the
+-- visitors' roles the privilege to execute it. This is PL/pgSQL for {after}.
+declare
+    canceller constant oid := to_regprocedure(prefix || {canceller});
+begin
+execute concat(
+    'alter function ', canceller::regprocedure, ' owner to ', (select relowner::regrole from pg_class where oid = outbox)
+);
+for existing in
+    select case grantee when 0 then 'public' else grantee::regrole::text end as visitor
+    from pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
+    where oid = canceller and (canceller = any(functions)) is not true and grantee <> proowner
+        and (grantee = 0 or pg_get_userbyid(grantee) in ({visitor_names}))
+loop
+    execute concat('revoke all on function ', canceller::regprocedure, ' from ', existing.visitor);
+end loop;
+end;
+
 -- part: lacks_zone
 -- True if one of the columns {column} of the table `outbox` is a timestamp without a time zone.
 exists (

@@ -1,4 +1,4 @@
-//! Appends events to the outbox, in the caller's transaction.
+//! Appends events to the outbox and cancels them, in the caller's transaction.
 
 mod ids;
 pub(crate) mod new_event;
@@ -110,6 +110,17 @@ impl Writer {
         Ok(())
     }
 
+    /// Cancels an event of this writer's table, as [`cancel`] does for `event_outbox`.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`cancel`].
+    pub fn cancel(&self, transaction: &mut Transaction<'_>, event_id: &str) -> Result<bool> {
+        let statement = render(sql::append::CANCEL, &[("function", &Function::Cancel.name(&self.table))]);
+        transaction
+            .value(&statement, values![event_id])
+            .map_err(|error| refused(&self.table, Function::Cancel, &error))
+    }
+
     /// Writes `events` in one statement.
     fn write(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
         let (function, payload_type, payloads) = if events.iter().any(|event| event.is_binary) {
@@ -155,11 +166,12 @@ fn column<'a, T>(events: &'a [NewEvent], value: impl Fn(&'a NewEvent) -> T) -> V
     events.iter().map(value).collect()
 }
 
-/// Builds the error for a failed append or lock, with a remedy if one is known. If the server rejected a value
-/// (SQLSTATE class 22 or 23), the error is [`Kind::Invalid`].
+/// Builds the error for a failed append, lock or cancel, with a remedy if one is known. If the server rejected a
+/// value (SQLSTATE class 22 or 23), the error is [`Kind::Invalid`].
 fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Error {
     let what = match function {
         Function::LockKeys => format!("locking ordering keys of {table}"),
+        Function::Cancel => format!("cancelling an event of {table}"),
         _ => format!("writing an event into {table}"),
     };
     let ours = of_application(failure(&what, error), error);
@@ -312,6 +324,35 @@ pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Res
 /// contains a NUL, a missing function or privilege, or a lost session.
 pub fn lock_keys(transaction: &mut Transaction<'_>, keys: &[impl AsRef<str>]) -> Result<()> {
     default_writer().lock_keys(transaction, keys)
+}
+
+/// Cancels an event of the table `event_outbox`, such as a reminder, in the caller's transaction.
+///
+/// Returns true if no relay will send the event once the transaction has committed, also if it was cancelled before or
+/// has expired. An earlier attempt that got no confirm may still have arrived. Returns false if the event is published
+/// or unknown. The event becomes SKIPPED, and its id stays taken.
+///
+/// ```no_run
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let mut client = outboxd::connect("postgres://app@localhost/app")?;
+/// let mut tx = client.transaction()?;
+/// tx.execute("update orders set status = 'paid' where id = $1", &[&7])?;
+/// if !outboxd::cancel(&mut tx, "reminder-7-1")? {
+///     println!("the customer may have been reminded already");
+/// }
+/// tx.commit()?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// If a relay is sending the event, the call waits for the outcome. The session's `lock_timeout` can limit that wait.
+/// The role needs `insert` on the table, and `execute` on the SQL function `outbox_cancel`.
+///
+/// # Errors
+/// Every error aborts the transaction: a timeout, a missing function or privilege, or a lost session. At REPEATABLE
+/// READ or SERIALIZABLE, the call fails with [`Kind::Conflict`] if the event has changed since the transaction began.
+pub fn cancel(transaction: &mut Transaction<'_>, event_id: &str) -> Result<bool> {
+    default_writer().cancel(transaction, event_id)
 }
 
 fn default_writer() -> Writer {

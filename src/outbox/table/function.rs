@@ -13,7 +13,7 @@ const BODY: &str = "$body$";
 
 /// These are the fingerprints of all bodies that a release has installed, as the SQL part `installed` computes them.
 /// Any other body is somebody's edit, and is never replaced. A new file in `sql/schema` needs its entry here.
-pub(super) const FINGERPRINTS: [&str; 9] = [
+pub(super) const FINGERPRINTS: [&str; 10] = [
     "773ef7aa9ee24772", // 0004_append
     "48c65aef0da0fa35", // 0006_notify
     "c8e75bbd803af088", // 0009_lock_keys
@@ -23,6 +23,7 @@ pub(super) const FINGERPRINTS: [&str; 9] = [
     "bd94d45cbab9ed58", // 0018_append
     "1c94c508c7b1a961", // 0021_append
     "09436e80d7dcb87d", // 0022_order_at_commit
+    "11569ca62f5eae84", // 0023_cancel
 ];
 
 /// An SQL function that `init` creates in the table's schema.
@@ -33,6 +34,7 @@ pub(crate) enum Function {
     Append,
     LockKeys,
     AppendOrdered,
+    Cancel,
     /// This function exists only if the payload column is `bytea`. It has its own name, because an overload of `Append`
     /// would be ambiguous in a grant that names the function without its arguments.
     AppendBytes,
@@ -44,12 +46,19 @@ impl Function {
     /// Returns the functions that `init` creates for a table with this payload type, apart from `Notify`.
     pub(super) fn all(payload: PayloadType) -> impl Iterator<Item = Self> {
         let bytes = (payload == PayloadType::BYTEA).then_some(Self::AppendBytes);
-        [Self::Order, Self::Append, Self::LockKeys, Self::AppendOrdered].into_iter().chain(bytes)
+        [Self::Order, Self::Append, Self::LockKeys, Self::AppendOrdered, Self::Cancel]
+            .into_iter()
+            .chain(bytes)
     }
 
-    /// Returns true if the function inserts the event's row itself, and so writes its times.
+    /// Returns true if the function inserts the event's row itself.
     pub(super) fn inserts(self) -> bool {
         matches!(self, Self::Append | Self::AppendBytes)
+    }
+
+    /// Returns true if the function writes times, and so needs the zone of a column that has none.
+    pub(super) fn writes_times(self) -> bool {
+        self.inserts() || self == Self::Cancel
     }
 
     /// Returns the function's quoted name, in the table's schema.
@@ -59,6 +68,7 @@ impl Function {
             Self::Append => ("append", "append"),
             Self::LockKeys => ("lock_keys", "lock_keys"),
             Self::AppendOrdered => ("append_ordered", "ordered"),
+            Self::Cancel => ("cancel", "cancel"),
             Self::AppendBytes => ("append_bytes", "bytes"),
             Self::Notify => ("notify", "notify"),
         };
@@ -99,6 +109,7 @@ impl Function {
             Self::AppendOrdered => schema!("0012_append_ordered"),
             Self::Append | Self::AppendBytes => schema!("0021_append"),
             Self::Order => schema!("0022_order_at_commit"),
+            Self::Cancel => schema!("0023_cancel"),
         }
     }
 
@@ -108,6 +119,7 @@ impl Function {
         match self {
             Self::Order | Self::Notify => format!("{name}()"),
             Self::LockKeys => format!("{name}(text[])"),
+            Self::Cancel => format!("{name}(text)"),
             Self::Append | Self::AppendOrdered => format!("{name}(text, text, {options})"),
             Self::AppendBytes => format!("{name}(text, bytea, {options})"),
         }
@@ -160,6 +172,10 @@ pub(super) fn replacing(
     let statement = ddl::in_schema(table, |table| {
         functions.iter().map(|function| function.create(table, payload)).collect::<Vec<_>>().join("\n")
     });
+    let mut after = after.to_owned();
+    if functions.contains(&Function::Cancel) {
+        after += &checks(&["{close_canceller}"], table);
+    }
     // The printed SQL has the block for the trigger's function inside the block for the others.
     let outer = dollar_quote(if functions == [Function::Order] { "ordered" } else { "checked" }, table);
     render(
@@ -167,7 +183,7 @@ pub(super) fn replacing(
         &[
             ("before", before),
             ("statement", &statement),
-            ("after", after),
+            ("after", &after),
             ("outer", &outer),
             ("schema", &quote_literal(table.schema.as_deref().unwrap_or_default())),
             ("table_name", &quote_literal(&quoted_table(&bare))),
@@ -187,8 +203,8 @@ pub(super) fn order_trigger(table: &TableName) -> String {
 }
 
 /// Returns the printed SQL for the trigger that orders events, and for the functions with which applications append
-/// them. It is one statement, so that a function loses its lock only together with the trigger's arrival. Printing does
-/// not connect, so the SQL itself makes the checks that `installed.rs` and `order.rs` make for `init`.
+/// and cancel them. It is one statement, so that a function loses its lock only together with the trigger's arrival.
+/// Printing does not connect, so the SQL itself makes the checks that `installed.rs` and `order.rs` make for `init`.
 pub(super) fn printed(table: &TableName, time_zone: Option<&str>) -> String {
     let refusals = checks(&["{refuse_others}", "{refuse_obstacles}"], table);
     let installation = checks(&["{install_order_trigger}"], table);
@@ -197,12 +213,15 @@ pub(super) fn printed(table: &TableName, time_zone: Option<&str>) -> String {
     let mut before = vec!["{refuse_others}", "{require_text}"];
     let mut after = String::new();
     if let Some(zone) = time_zone {
-        let statement = ddl::in_schema(table, |table| Function::Append.set_zone(table, zone));
-        after = render(&with_parts("{if_zoneless}"), &[("statement", statement.trim_end())]);
+        let set_zones = |table: &TableName| {
+            [Function::Append, Function::Cancel].map(|it| it.set_zone(table, zone)).join("\n")
+        };
+        let statement = ddl::in_schema(table, set_zones);
+        after = render(&with_parts("{if_zoneless}"), &[("statement", statement.trim_end())]) + "\n";
     } else {
         before.push("{require_zone}");
     }
-    let functions = [Function::Append, Function::LockKeys, Function::AppendOrdered];
+    let functions = [Function::Append, Function::LockKeys, Function::AppendOrdered, Function::Cancel];
     replacing(&functions, table, PayloadType::TEXT, [&(trigger + &checks(&before, table)), &after])
 }
 
@@ -221,6 +240,7 @@ fn checks(statements: &[&str], table: &TableName) -> String {
         ("table_name", &quote_literal(&quoted_table(&bare))),
         ("fingerprints", &FINGERPRINTS.map(quote_literal).join(", ")),
         ("orderer", &quote_literal(&Function::Order.signature(&bare))),
+        ("canceller", &quote_literal(&Function::Cancel.signature(&bare))),
         ("reads_newest", "true"),
     ];
     render(&with_parts(&statements.join("\n")), &values) + "\n"

@@ -67,7 +67,7 @@ impl Installed {
         time_zone: Option<&str>,
     ) -> QueryResult<Self> {
         let name = function.name(table);
-        let needed_zone = time_zone.filter(|_| function.inserts() && zones::concern_appends(definition));
+        let needed_zone = time_zone.filter(|_| function.writes_times() && zones::concern_appends(definition));
         let Some(source) = row.try_get("body")? else {
             return Ok(Self {
                 function,

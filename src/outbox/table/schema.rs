@@ -37,8 +37,8 @@ const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The printed SQL begins with this comment.
 const ABOUT_FILE: &str = "\
 -- This file makes the outbox of outboxd: a table, seven partial indexes, a trigger that keeps the order of each key,
--- and three functions for appending events. It can be applied again: it then adds what the table lacks, and updates
--- the functions.
+-- and the functions that append and cancel events. It can be applied again: it then adds what the table lacks, and
+-- updates the functions.
 --
 -- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the
 -- file outside a transaction, as psql does by default. Writers then wait while an index is built, unless you add the

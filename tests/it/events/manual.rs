@@ -69,6 +69,17 @@ fn the_printed_route_wraps_the_payload_as_the_page_says() {
 
 const ORDERS: &str = "create table orders (id int, status text)";
 
+#[test]
+fn the_printed_reminder_can_be_cancelled_or_moved() {
+    for (heading, waiting) in [("Cancel a reminder", 0), ("Move a reminder", 1)] {
+        let mut world = World::new();
+        world.sql(ORDERS);
+        world.sql(manual::blocks_under(SCHEDULING, "Delay an event")[0]);
+        world.sql(manual::blocks_under(SCHEDULING, heading)[0]);
+        assert_eq!((world.row(1).status.as_str(), world.count("WAITING")), ("SKIPPED", waiting));
+    }
+}
+
 /// Returns the key, type and payload of each event, in the order of the row ids.
 fn events(world: &mut World) -> Vec<String> {
     let sql = "select concat_ws(' ', ordering_key, event_type, payload) from event_outbox order by id";

@@ -75,24 +75,6 @@ fn the_dry_run_shows_the_routes_without_a_broker_url() {
 }
 
 #[test]
-fn both_ways_to_cancel_an_event_say_whether_they_came_in_time() {
-    let mut world = World::new();
-    let queue = world.queue();
-    for (delay, exit_code, changed) in [("1 hour", 0, 1), ("0", 75, 0)] {
-        let append = format!(
-            "select outbox_append('{queue}', '{{}}', available_in => '{delay}') from generate_series(1, 2)"
-        );
-        let ids = texts(&mut world, &append);
-        world.once(&["--min-age", "0s"], 0);
-        let skip = code("outboxd skip event:ID").replace("ID", &ids[0]);
-        assert_eq!(run_in_shell(&skip, &[("DATABASE_URL", &world.database.url)]).code, Some(exit_code));
-        let update = code("update event_outbox").replace("ID", &ids[1]);
-        assert_eq!(world.client.execute(&update, &[]).unwrap(), changed);
-    }
-    assert_eq!((world.count("SKIPPED"), world.published()), (2, 2));
-}
-
-#[test]
 fn the_settings_for_the_longest_retries_allow_a_thousand_attempts_up_to_an_hour_apart() {
     let mut world = World::new();
     world.configure(manual::block(FAQ, "toml"));
@@ -126,18 +108,6 @@ fn a_purge_deletes_at_most_a_thousand_rows_in_each_transaction() {
     assert_eq!(json_of(&world, "outboxd purge --older-than 30d --json")["changed"], 2500);
     let sizes = "select count(*)::text from deletions group by transaction order by transaction";
     assert_eq!(texts(&mut world, sizes), ["1000", "1000", "500"]);
-}
-
-/// A DEAD event has to be cancelled too, or a later `retry` would send it.
-#[test]
-fn the_statement_that_cancels_an_event_takes_each_one_that_could_still_be_sent() {
-    let mut world = World::new();
-    insert_each_status(&mut world, "reminder", "order-7");
-    for event_id in texts(&mut world, "select event_id from event_outbox") {
-        world.sql(&code("update event_outbox").replace("'ID'", &format!("'{event_id}'")));
-    }
-    let statuses = texts(&mut world, "select status from event_outbox order by id");
-    assert_eq!(statuses, ["PUBLISHED", "EXPIRED", "SKIPPED", "SKIPPED", "SKIPPED", "SKIPPED"]);
 }
 
 /// An empty variable counts as unset, so a command that passed the URL in `DATABASE_URL` fell back on production's.

@@ -1,5 +1,6 @@
 //! Appending events in the application's own transaction, from Rust and from SQL.
 
+mod cancel;
 mod columns;
 mod ids;
 mod init;

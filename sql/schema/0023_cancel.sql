@@ -1,0 +1,88 @@
+-- This function marks an event as SKIPPED in the transaction of its caller, as outboxd skip does. It returns true if no
+-- relay will send the event from now on. If a relay is sending the event, the function waits for the outcome.
+-- It runs as the table's owner, so that a writer needs only INSERT. Its settings let one plan serve every size of the table.
+create or replace function {function}(event_id text) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $body$
+#variable_conflict use_variable
+declare
+    outbox constant regclass := $name${table}$name$;
+    caller constant name := coalesce(nullif(current_setting('role'), 'none'), session_user);
+    is_partitioned boolean;
+    usual_path text;
+    error_max integer;
+    event record;
+    new_error text;
+    is_cancelled boolean;
+begin
+    -- A dump without privileges lets PUBLIC execute this function again.
+    if not has_any_column_privilege(caller, outbox, 'insert') then
+        raise insufficient_privilege using message = concat(
+            'role ', caller, ' may not cancel events, because it may not insert into table ', outbox
+        );
+    end if;
+    select
+        relkind = 'p',
+        concat('pg_catalog, ', relnamespace::regnamespace, ', public, pg_temp'),
+        least(nullif(greatest(atttypmod, typtypmod), -1) - 4, 1000)
+    into is_partitioned, usual_path, error_max
+    from pg_class
+    join pg_attribute on attrelid = pg_class.oid and attname = 'last_error'
+    join pg_type on pg_type.oid = atttypid
+    where pg_class.oid = outbox;
+
+    -- A row that is published moves to another partition, which fails the statement that waits for its lock. The next
+    -- statement sees the moved row, unless the transaction keeps its first snapshot.
+    if is_partitioned and current_setting('transaction_isolation') like 'read %' then
+        for attempt in 1..10 loop
+            begin
+                perform from {table} as stored where stored.event_id = event_id::varchar for no key update;
+                exit;
+            exception when serialization_failure then
+                null;
+            end;
+        end loop;
+    end if;
+
+    -- A table without a unique index may have several rows for one event.
+    for event in
+        select
+            tableoid, ctid, status::text, available_at, last_retried_at,
+            concat('skipped by hand', '; was: ' || last_error) as error,
+            status::text = 'WAITING' and available_at > statement_timestamp() and coalesce(fail_count, 0) = 0
+                and (octet_length(last_error) > 0 and last_retried_at between '1971-01-01' and available_at) is not true
+                as awaits_schedule
+        from {table} as stored
+        where stored.event_id = event_id::varchar
+        for no key update
+    loop
+        if event.status in ('WAITING', 'FAILED', 'DEAD') then
+            -- The retention counts from the time of the skip. A retry needs the schedule, so that time must not replace it.
+            if event.awaits_schedule then
+                event.last_retried_at := clock_timestamp();
+            else
+                event.available_at := clock_timestamp();
+            end if;
+            new_error := left(event.error, error_max);
+            -- Such a database cuts by bytes, and may have split a character.
+            if new_error <> event.error and getdatabaseencoding() = 'SQL_ASCII' then
+                new_error := regexp_replace(new_error collate "C", '[^ -~]+$', '');
+            end if;
+
+            -- The update runs the table's own triggers, which may leave the schema out of a name. So it gets this search
+            -- path, and uses no function or operator that another could take the place of.
+            perform set_config('search_path', usual_path, true);
+            update {table}
+            set status = 'SKIPPED', available_at = event.available_at, last_retried_at = event.last_retried_at, last_error = new_error
+            where tableoid = event.tableoid and ctid = event.ctid
+            returning status into event.status;
+            set local search_path = pg_catalog, pg_temp;
+        end if;
+        is_cancelled := coalesce(is_cancelled, true) and coalesce(rtrim(event.status) in ('SKIPPED', 'EXPIRED'), false);
+    end loop;
+    return coalesce(is_cancelled, false);
+end
+$body$;

@@ -1,0 +1,231 @@
+//! An application cancels an event in its own transaction, with no other privilege than that of a writer.
+
+use std::thread;
+
+use outboxd::error::Kind;
+use outboxd::{NewEvent, append, cancel};
+use postgres::error::SqlState;
+use postgres::{Client, NoTls};
+
+use super::rows;
+use super::upgrade::{COMMAND, PRINTED};
+use crate::harness::{Postgres, PostgresOptions, Servers, wait_until};
+use crate::table::partitioned::layout;
+use crate::world::{DEADLINE, World, init};
+
+fn cancels(client: &mut Client, event_id: &str) -> bool {
+    client.query_one("select outbox_cancel($1)", &[&event_id]).unwrap().get(0)
+}
+
+fn with_table(sql: &str) -> World {
+    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+    world.sql(sql);
+    init(&world.database.url);
+    world
+}
+
+/// Returns the session of a role that may only append and cancel.
+fn writer(world: &mut World) -> Client {
+    let role = world.create_role("insert");
+    world.sql(&format!("grant execute on function outbox_cancel to {}", role.name));
+    Client::connect(&role.url, NoTls).unwrap()
+}
+
+#[test]
+fn the_result_says_whether_the_event_will_stay_unsent_also_when_the_call_is_repeated() {
+    for table in ["", layout()] {
+        let mut world = with_table(table);
+        let mut writer = writer(&mut world);
+        for status in ["WAITING", "FAILED", "DEAD", "SKIPPED", "EXPIRED", "PUBLISHED"] {
+            let published_at = if status == "PUBLISHED" { "now()" } else { "null" };
+            let id =
+                world.insert_with("t", "{}", "status, published_at", &format!("'{status}', {published_at}"));
+            let event_id = world.row(id).event_id;
+            assert_eq!(
+                [(); 2].map(|()| cancels(&mut writer, &event_id)),
+                [status != "PUBLISHED"; 2],
+                "{status}"
+            );
+        }
+        assert_eq!(["SKIPPED", "EXPIRED", "PUBLISHED"].map(|status| world.count(status)), [4, 1, 1]);
+        assert!(!cancels(&mut writer, "unknown"));
+    }
+}
+
+#[test]
+fn a_cancel_leaves_each_kind_of_row_as_a_skip_does() {
+    let (past, future) = ("'2020-01-01'", "'2100-01-01'");
+    let shapes = [
+        "'WAITING', 0, null, null, null".to_owned(),
+        format!("'WAITING', 0, {future}, null, null"),
+        format!("'WAITING', 0, {past}, null, null"),
+        format!("'WAITING', 0, {future}, {past}, null"),
+        format!("'WAITING', 0, {future}, {past}, 'unconfirmed'"),
+        format!("'WAITING', 0, {future}, '-infinity', 'unconfirmed'"),
+        format!("'WAITING', 1, {future}, null, ''"),
+        format!("'FAILED', 1, {future}, {past}, repeat('é', 60)"),
+        format!("'DEAD', 3, null, {past}, 'no route'"),
+    ];
+    let is_now = |column| {
+        format!(
+            "case when {column} between now() - interval '1 hour' and now() then 'now' else {column}::text end"
+        )
+    };
+    let columns =
+        format!("status, fail_count, last_error, {}, {}", is_now("available_at"), is_now("last_retried_at"));
+    for kind in ["text", "varchar(64)"] {
+        let [skipped, cancelled] = [true, false].map(|is_by_command| {
+            let mut world = World::new();
+            world.sql(&format!("alter table event_outbox alter last_error type {kind}"));
+            for shape in &shapes {
+                world.insert_with(
+                    "t",
+                    "{}",
+                    "status, fail_count, available_at, last_retried_at, last_error",
+                    shape,
+                );
+            }
+            if is_by_command {
+                assert_eq!(world.outboxd(&["skip", "--all"]).code, Some(0));
+            } else {
+                world.sql("select outbox_cancel(event_id) from event_outbox");
+            }
+            rows(&mut world.client, &columns)
+        });
+        assert_eq!(cancelled, skipped);
+    }
+}
+
+#[test]
+fn a_cancel_waits_for_the_relay_that_is_sending_the_event() {
+    for table in ["", layout()] {
+        for is_relay_killed in [false, true] {
+            let mut world = with_table(table);
+            let mut writer = writer(&mut world);
+            let id = world.insert(&world.queue(), "{}");
+            let event_id = world.row(id).event_id;
+            world.hold_settles();
+            let mut relay = world.start(&[]);
+            world.wait_for_held_settle();
+
+            let cancelling = thread::spawn(move || cancels(&mut writer, &event_id));
+            let waits = "select from pg_stat_activity where datname = current_database() \
+                and wait_event = 'transactionid' and query like '%outbox_cancel%'";
+            wait_until("the cancel waits", DEADLINE, || world.client.query(waits, &[]).unwrap().pop());
+            if is_relay_killed {
+                relay.signal("KILL");
+                relay.wait(DEADLINE);
+            }
+            world.release_settles();
+            assert_eq!(cancelling.join().unwrap(), is_relay_killed);
+            assert_eq!(world.row(id).status, if is_relay_killed { "SKIPPED" } else { "PUBLISHED" });
+        }
+    }
+}
+
+#[test]
+fn the_library_cancels_in_the_callers_transaction_and_the_key_goes_on() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let mut writer = writer(&mut world);
+    let event = |id| NewEvent::new(&queue).ordering_key("k").event_id(id);
+    let mut tx = writer.transaction().unwrap();
+    for id in ["first", "second", "third"] {
+        append(&mut tx, &event(id)).unwrap();
+    }
+    assert_eq!([cancel(&mut tx, "first"), cancel(&mut tx, "unknown")], [Ok(true), Ok(false)]);
+    tx.commit().unwrap();
+
+    let mut tx = writer.transaction().unwrap();
+    assert_eq!(cancel(&mut tx, "second"), Ok(true));
+    tx.rollback().unwrap();
+    world.once(&["--min-age", "0s"], 0);
+    assert_eq!(world.arrivals(&queue), ["second", "third"]);
+}
+
+#[test]
+fn a_cancel_does_not_trust_a_snapshot_from_before_the_event_was_published() {
+    for table in ["", layout()] {
+        let mut world = with_table(table);
+        let id = world.insert(&world.queue(), "{}");
+        let mut writer = writer(&mut world);
+        let mut tx = writer.transaction().unwrap();
+        tx.batch_execute("set transaction isolation level repeatable read; select").unwrap();
+        world.once(&[], 0);
+        assert_eq!(cancel(&mut tx, &world.row(id).event_id).unwrap_err().kind(), Kind::Conflict);
+    }
+}
+
+#[test]
+fn a_cancel_runs_the_tables_triggers_and_fails_to_cancel_what_they_keep() {
+    let mut world = World::new();
+    world.sql(
+        "create table kept as select 'a' as event_id;
+         create function keep() returns trigger language plpgsql as
+             'begin return case when new.event_id in (table kept) then old else new end; end';
+         create trigger keep before update on event_outbox for each row execute function keep();
+         select outbox_append('t', '{}', event_id => id) from unnest(array['a', 'b']) as id",
+    );
+    let mut writer = writer(&mut world);
+    assert_eq!(["a", "b"].map(|id| cancels(&mut writer, id)), [false, true]);
+}
+
+/// The roles of a web API have fixed names, so the test has a server of its own.
+#[test]
+fn only_a_role_that_may_execute_the_function_and_insert_events_can_cancel() {
+    let server = Postgres::start(&PostgresOptions::default());
+    let roles = "create role anon; create role appender; create role owner";
+    server.database().connect().batch_execute(roles).unwrap();
+    for create in [COMMAND, PRINTED] {
+        let mut world = World::on(server.database(), Servers::shared().amqp_url());
+        world.sql("alter default privileges grant all on functions to anon");
+        create(&mut world).unwrap();
+        world.sql("select outbox_append('t', '{}', event_id => 'a'); grant insert on event_outbox to anon, appender");
+        let try_as = |world: &mut World, role: &str| {
+            let sql = format!("set local role {role}; select outbox_cancel('a')");
+            world.client.batch_execute(&sql).map_err(|error| error.code().cloned())
+        };
+        let denied = Err(Some(SqlState::INSUFFICIENT_PRIVILEGE));
+        assert_eq!(
+            [try_as(&mut world, "anon"), try_as(&mut world, "appender")],
+            [denied.clone(), denied.clone()]
+        );
+
+        // This is how a dump without privileges restores the function.
+        world.sql(
+            "grant execute on function outbox_cancel to public; revoke insert on event_outbox from anon",
+        );
+        assert_eq!(try_as(&mut world, "anon"), denied);
+        assert_eq!(world.count("WAITING"), 1);
+        create(&mut world).unwrap();
+        assert_eq!(try_as(&mut world, "appender"), Ok(()), "a later run must leave the grants alone");
+
+        // A function of the superuser would run the owner's triggers with too many privileges.
+        world.sql("drop function outbox_cancel; alter table event_outbox owner to owner");
+        create(&mut world).unwrap();
+        world
+            .client
+            .query_one(
+                "select from pg_proc where oid = 'outbox_cancel'::regproc and proowner = 'owner'::regrole",
+                &[],
+            )
+            .unwrap();
+    }
+}
+
+#[test]
+fn a_cancel_writes_its_time_in_the_configured_zone() {
+    let mut world = World::new();
+    world.sql("alter table event_outbox alter available_at type timestamp");
+    for arguments in [&["init"][..], &["init", "--print"]] {
+        world.sql("drop function outbox_cancel; truncate event_outbox; set time zone 'America/Lima'");
+        let output = world.outboxd(&[arguments, &["--time-zone", "Asia/Tokyo"]].concat());
+        assert_eq!(output.code, Some(0), "{output:?}");
+        if arguments.len() > 1 {
+            world.sql(&output.stdout);
+        }
+        world.sql("select outbox_cancel(outbox_append('t', '{}'))");
+        let age = "round(extract(epoch from now() - (available_at at time zone 'Asia/Tokyo')) / 3600)::int";
+        assert_eq!(rows(&mut world.client, age), [serde_json::json!([0])]);
+    }
+}
