@@ -6,6 +6,7 @@ use tempfile::TempPath;
 
 use crate::harness::{Postgres, PostgresOptions, Proc, wait_until};
 use crate::recipes::{code_blocks, declare_printed_queue};
+use crate::stacks::roles;
 use crate::world::{DEADLINE, World, init, servers_env, temp_path};
 use crate::{PYTHON, own_vhost};
 
@@ -31,10 +32,8 @@ impl Billing {
         let (amqp_url, _) = own_vhost();
         let mut world = World::on(postgres.database_from("outbox", init), &amqp_url);
         assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
-        // The page lets this role read the inbox. `deploy.md` has created the role by then.
-        world.sql("create role outbox_oncall");
-        let blocks = code_blocks("Run the consumer");
-        world.sql(blocks.iter().find(|block| block.starts_with("create role")).unwrap());
+        roles::create_as_printed(&world.database);
+        world.sql(manual::blocks_under(include_str!("../../docs/shop.md"), "3. Run the consumer")[1]);
         declare_printed_queue(&world.broker, QUEUE);
         world.configure(&format!("[[route]]\nevent_type = '*'\nexchange = ''\nrouting_key = '{QUEUE}'"));
         Billing { world, program, _postgres: postgres }

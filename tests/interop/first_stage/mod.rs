@@ -11,11 +11,11 @@ use crate::harness::{
     unique, wait_until,
 };
 use crate::recipes::{code_blocks, declare_printed_queue};
+use crate::stacks::roles;
 use crate::world::{DEADLINE, OUTBOXD, World, init, servers_env};
 
 const PAGE: &str = include_str!("../../../docs/first-stage.md");
 const DEPLOY: &str = include_str!("../../../docs/deploy.md");
-const PRIVILEGES: &str = include_str!("../../../docs/privileges.md");
 
 const JARS: [&str; 6] =
     ["amqp-client", "slf4j-api", "postgresql", "HikariCP", "tomcat10-jdbc", "tomcat10-juli"];
@@ -54,7 +54,11 @@ impl Shop {
         fs::write(folder.path().join("Shop.java"), source).unwrap();
 
         let (vhost, user) = (unique("shop"), unique("publisher"));
-        let permissions = manual::blocks_under(PRIVILEGES, "RabbitMQ")[0].split('\'').skip(1).step_by(2);
+        let permissions = manual::blocks_under(DEPLOY, "4. Create the RabbitMQ users")[0]
+            .split('\'')
+            .skip(1)
+            .step_by(2)
+            .take(3);
         rabbit.add_vhost(&vhost);
         rabbit.add_user(&user, &user);
         rabbit.set_permissions(&vhost, &user, Vec::from_iter(permissions).try_into().unwrap());
@@ -63,11 +67,9 @@ impl Shop {
 
         let postgres = Postgres::start(&PostgresOptions::default());
         let mut world = World::on(postgres.database_from("outbox", init), &url_as("guest"));
-        world.sql(&world.outboxd(&["replay", "--print-schema"]).stdout);
-        world.sql(manual::blocks_under(PRIVILEGES, "PostgreSQL")[0]);
-        world.sql("grant outbox_purger to outbox_relay");
+        roles::create_as_printed(&world.database);
         world.sql(grant);
-        world.configure(manual::block(DEPLOY, "toml"));
+        world.configure(include_str!("../../../packaging/recommended.toml"));
         world.broker.declare_exchange(EXCHANGE, ExchangeType::Topic);
         Shop { world, postgres, publisher_url: url_as(&user), folder }
     }
@@ -182,7 +184,7 @@ fn the_inbox_drops_the_duplicate_after_a_crash_before_the_mark() {
     assert_eq!(format!("{:?}", messages[0]), format!("{expected:?}"));
 
     assert_eq!(shop.world.outboxd(&["init", "--inbox"]).code, Some(0));
-    shop.world.sql(manual::blocks_under(PRIVILEGES, "PostgreSQL")[1]);
+    roles::create_as_printed(&shop.world.database);
     shop.world.sql("set role outbox_consumer");
     for message in &messages {
         shop.world.sql(

@@ -4,7 +4,7 @@
 
 mod order;
 mod project;
-mod roles;
+pub mod roles;
 
 use crate::harness::{Database, Servers, manual};
 use crate::world::World;

@@ -1,10 +1,13 @@
-//! The roles of `docs/privileges.md`. The tests share a server, so each role's name ends with that of its database.
+//! The roles of `packaging/roles.sql`. The tests share a server, so each role's name ends with that of its database.
 
-use crate::harness::{Database, manual};
-use crate::world::World;
+use std::fs;
 
-const PAGE: &str = include_str!("../../../docs/privileges.md");
-const ROLES: [&str; 4] = ["outbox_relay", "outbox_writer", "outbox_purger", "outbox_oncall"];
+use crate::harness::{Database, Proc, search_path};
+use crate::world::{DEADLINE, World, temp_path};
+
+const SCRIPT: &str = include_str!("../../../packaging/roles.sql");
+const ROLES: [&str; 5] =
+    ["outbox_relay", "outbox_writer", "outbox_purger", "outbox_oncall", "outbox_consumer"];
 
 /// Gives each role in the text the name that it has for this database.
 pub fn rename(text: &str, database: &Database) -> String {
@@ -16,12 +19,21 @@ pub fn url(role: &str, database: &Database) -> String {
     database.url_as(&rename(role, database))
 }
 
-/// Creates the replays' table and the roles, with the grants adapted to the table's schema.
+/// Creates the replays' table and the roles.
 pub fn create(world: &mut World, table: &str) {
-    let schema = table.split_once('.').map_or("public", |(schema, _)| schema);
-    let replays = world.outboxd(&["replay", "--print-schema", "--table", table]).stdout;
-    let grants =
-        manual::blocks_under(PAGE, "PostgreSQL")[0].replace("schema public", &format!("schema {schema}"));
-    let grants = rename(&grants, &world.database);
-    world.sql(&format!("{replays} set search_path = {schema}; {grants} reset search_path"));
+    run(&rename(SCRIPT, &world.database), &world.database, table);
+}
+
+/// Creates the roles with their own names, for a test that has a server to itself.
+pub fn create_as_printed(database: &Database) {
+    run(SCRIPT, database, "event_outbox");
+}
+
+fn run(script: &str, database: &Database, table: &str) {
+    let file = temp_path();
+    fs::write(&file, script).unwrap();
+    let arguments =
+        [&database.url, "--no-psqlrc", "-v", &format!("table={table}"), "-f", file.to_str().unwrap()];
+    let output = Proc::run("psql", &arguments, &[("PATH", &search_path())], DEADLINE);
+    assert_eq!(output.code, Some(0), "{output:?}");
 }

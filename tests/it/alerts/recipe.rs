@@ -1,4 +1,4 @@
-//! The recipes of `docs/monitoring.md` for a site without Prometheus, as they are printed.
+//! The recipes of `docs/monitoring.md` and `docs/deploy.md` for a site without Prometheus, as they are printed.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -14,6 +14,7 @@ use crate::harness::manual;
 use crate::world::{World, run_in_shell, temp_path};
 
 const PAGE: &str = include_str!("../../../docs/monitoring.md");
+const DEPLOY: &str = include_str!("../../../docs/deploy.md");
 
 /// Starts a stand-in for an uptime service. Returns its URL, and a channel that gets the first line of each request.
 pub fn uptime_service() -> (String, mpsc::Receiver<String>) {
@@ -59,7 +60,7 @@ fn logged(log: &UnixDatagram) -> String {
 #[test]
 fn the_cron_line_calls_the_uptime_service_only_while_all_is_well_and_otherwise_logs_why() {
     let command = manual::blocks_under(PAGE, "Without Prometheus")[0];
-    let crontab = manual::blocks_under(PAGE, "Run it every minute")[0];
+    let crontab = manual::blocks_under(DEPLOY, "9. Set up the alert")[0];
     let ((url, calls), (log, log_path)) = (uptime_service(), system_log());
     let mut world = World::new();
     let job = job_of(crontab, &url, &log_path).replace("/etc/outboxd/outboxd.toml", world.config_path());
@@ -72,7 +73,7 @@ fn the_cron_line_calls_the_uptime_service_only_while_all_is_well_and_otherwise_l
     assert_eq!(Vec::from_iter(calls.try_iter()), ["GET /ping/ID HTTP/1.1"]);
 
     let rehearsal = temp_path();
-    let (_, step) = PAGE.split_once("Make it fail once").unwrap();
+    let (_, step) = DEPLOY.split_once("Make it fail once").unwrap();
     let [_, queue, _, setting, ..] = step.split('`').collect::<Vec<_>>()[..] else {
         panic!("the step names no queue and setting")
     };

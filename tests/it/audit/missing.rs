@@ -185,17 +185,15 @@ fn audit_and_replay_work_on_old_outbox_and_inbox_schemas_after_init() {
 }
 
 #[test]
-fn the_documented_grants_are_enough_for_audit_and_replay() {
+fn audit_and_replay_name_each_privilege_that_they_lack() {
     let mut shop = Shop::with(3);
     shop.handled("id = 1");
     let role = unique("auditor").replace(['-', '.'], "_");
     shop.sql(&format!("create role {role}; revoke create on schema public from public"));
     let as_role = |line: &str| format!("export PGOPTIONS='-c role={role}'; {line}");
-    let grants = include_str!("../../../docs/audit.md").lines().filter(|it| it.starts_with("grant "));
-    let grants = Vec::from_iter(grants.map(|it| it.replace("outbox_auditor", &role)));
-    shop.sql(&grants[..2].join("\n"));
+    shop.sql(&format!("grant usage on schema public to {role}; grant select on event_outbox to {role}"));
     shop.says(77, &as_role(AUDIT), &["grant select on event_inbox"]);
-    shop.sql(&grants[2]);
+    shop.sql(&format!("grant select on event_inbox, event_inbox_purged to {role}"));
     // A dry run fails wherever the replay would.
     let replays = [format!("{} --dry-run", as_role(&pipe())), as_role(&pipe())];
     for replay in &replays {
@@ -205,7 +203,7 @@ fn the_documented_grants_are_enough_for_audit_and_replay() {
     for replay in &replays {
         shop.says(77, replay, &["privileges select, insert, update, delete"]);
     }
-    shop.sql(&grants[3]);
+    shop.sql(&format!("grant select, insert, update, delete on event_outbox_replays to {role}"));
     for replay in &replays {
         shop.run(0, replay);
     }

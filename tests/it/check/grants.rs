@@ -5,22 +5,28 @@ use std::fs;
 use postgres::{Client, NoTls};
 
 use super::{Told, run};
-use crate::harness::{Broker, ExchangeType, Postgres, PostgresOptions, Servers, manual, rabbit};
-use crate::world::{World, database_env, init, servers_env};
+use crate::harness::{
+    Broker, ExchangeType, Output, Postgres, PostgresOptions, Proc, Servers, manual, rabbit, search_path,
+};
+use crate::world::{DEADLINE, World, database_env, init, servers_env};
 
 const PAGE: &str = include_str!("../../../docs/privileges.md");
 
-/// Returns the code block after this mark in the manual.
-fn block(mark: &str, language: &str) -> &'static str {
-    let (_, rest) = PAGE.split_once(&format!("<!-- {mark} -->")).unwrap();
-    manual::block(rest, language)
+/// Runs the roles' script with these further arguments of psql.
+fn run_script(url: &str, arguments: &[&str]) -> Output {
+    let arguments = [&[url, "--no-psqlrc", "-f", "packaging/roles.sql"], arguments].concat();
+    Proc::run("psql", &arguments, &[("PATH", &search_path())], DEADLINE)
 }
 
 /// Creates the manual's database roles.
 pub fn grant_as_documented(world: &mut World) {
-    let replays = world.outboxd(&["replay", "--print-schema"]).stdout;
-    world.sql(&replays);
-    world.sql(block("database grants", "sql"));
+    let output = run_script(&world.database.url, &[]);
+    assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""), "{output:?}");
+}
+
+/// Takes from the relay's role the privileges that the manual calls optional.
+fn revoke_as_documented(world: &mut World) {
+    PAGE.split('`').filter(|code| code.starts_with("revoke ")).for_each(|statement| world.sql(statement));
 }
 
 /// Runs a statement that must fail, and returns its SQLSTATE.
@@ -34,10 +40,11 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
     let url = world.database.url.clone();
-    // The whole block must work in a database that has no inbox.
+    // The script must work in a database that has no inbox.
     grant_as_documented(&mut world);
     assert_eq!(run(&["init", "--inbox"], &database_env(&url)).code, Some(0));
-    world.sql(block("consumer grants", "sql"));
+    grant_as_documented(&mut world);
+    revoke_as_documented(&mut world);
     let url_of = |role: &str| url.replace("postgres@", &format!("{role}@"));
     let session = |role: &str| Client::connect(&url_of(role), NoTls).unwrap();
     let queue = world.queue();
@@ -138,12 +145,78 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     assert_eq!(refused(&mut consumer, "insert into event_outbox default values"), "42501");
 }
 
+#[test]
+fn the_roles_script_covers_secrets_cancelling_and_the_audit_for_a_table_of_any_name() {
+    let server = Postgres::start(&PostgresOptions::default());
+    let mut world = World::on(server.database(), Servers::shared().amqp_url());
+    let (url, queue) = (world.database.url.clone(), world.queue());
+    world.sql("create role anon; create role owner; create schema app authorization owner");
+    world.sql("alter default privileges grant all on tables to anon");
+    let output = run_script(&url, &[]);
+    assert!(output.code == Some(3) && output.stderr.contains("run outboxd init first"), "{output:?}");
+
+    assert_eq!(world.outboxd(&["init", "--table", "app.Events"]).code, Some(0));
+    assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
+    world.sql(r#"alter table app."Events" owner to owner; drop function app."Events_cancel""#);
+    assert_eq!(world.outboxd(&["init", "--table", "app.Events"]).code, Some(0));
+    for _ in 0..2 {
+        assert_eq!(run_script(&url, &["-v", r#"table=app."Events""#]).code, Some(0));
+    }
+
+    world.sql(&format!(
+        r#"set role outbox_writer;
+        select app."Events_cancel"(app."Events_append"('t', '{{}}'));
+        select app."Events_append"('{queue}', 'token', headers => '{{"x-outboxd-secret": true}}', event_id => 'a');
+        set role outbox_consumer;
+        insert into event_inbox (consumer, event_id) values ('mailer', 'a');
+        reset role"#
+    ));
+    for (role, line) in [
+        ("outbox_relay", "once --min-age 0s"),
+        ("outbox_relay", "audit --consumer mailer"),
+        ("outbox_oncall", "audit --consumer mailer"),
+        ("outbox_relay", "check --retention 1d"),
+    ] {
+        let arguments = Vec::from_iter(line.split(' ').chain(["--table", "app.Events"]));
+        let output = run(&arguments, &servers_env(&world.database.url_as(role), &world.amqp_url));
+        assert_eq!(output.code, Some(0), "{role} {line}: {output:?}");
+    }
+    let left = r#"select string_agg(status || ' ' || payload, ', ' order by id) from app."Events""#;
+    assert_eq!(world.client.query_one(left, &[]).unwrap().get::<_, &str>(0), "SKIPPED {}, PUBLISHED null");
+    let replays = r#"select from pg_class where oid = 'app."Events_replays"'::regclass
+        and relowner = 'owner'::regrole and not has_table_privilege('anon', oid, 'select')"#;
+    world.client.query_one(replays, &[]).unwrap();
+}
+
+#[test]
+fn the_roles_script_works_in_a_consumers_own_database() {
+    let server = Postgres::start(&PostgresOptions::default());
+    let mut world = World::on(server.database(), Servers::shared().amqp_url());
+    assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
+    grant_as_documented(&mut world);
+    world.sql(
+        "set role outbox_consumer; insert into event_inbox (consumer, event_id) values ('billing', 'a')",
+    );
+    world.sql("set role outbox_relay; select from event_inbox, event_inbox_purged");
+    assert_eq!(run_script(&world.database.url, &["-v", "table=mistyped"]).code, Some(3));
+}
+
+#[test]
+fn the_roles_script_creates_the_same_table_as_a_replay() {
+    let words = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    let (_, columns) = include_str!("../../../sql/schema/0011_replays.sql").split_once("{replays}").unwrap();
+    assert!(
+        words(include_str!("../../../packaging/roles.sql")).contains(words(columns).trim_end_matches(';'))
+    );
+}
+
 /// People on call run `check` with the relay's configuration, and their role must not delete events.
 #[test]
 fn the_remedy_for_a_missing_delete_privilege_says_that_it_concerns_the_relays_role() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
     grant_as_documented(&mut world);
+    revoke_as_documented(&mut world);
     let check_as = |world: &World, role: &str| {
         Told::by(&["--retention", "30d"], &servers_env(&world.database.url_as(role), &world.amqp_url))
     };
@@ -233,7 +306,10 @@ mod slow {
     #[test]
     fn the_documented_permissions_let_the_broker_user_publish_to_its_exchanges_only() {
         let rabbit = rabbit();
-        for line in block("broker grants", "sh").lines().filter(|line| !line.trim().is_empty()) {
+        for line in
+            manual::blocks_under(include_str!("../../../docs/deploy.md"), "4. Create the RabbitMQ users")[0]
+                .lines()
+        {
             let words: Vec<&str> = line.split_whitespace().map(|word| word.trim_matches('\'')).collect();
             assert_eq!(words[0], "rabbitmqctl", "{line}");
             rabbit.ctl(&words[1..]);

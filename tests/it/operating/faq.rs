@@ -40,7 +40,7 @@ fn bodies(world: &World, queue: &str) -> Vec<String> {
 
 /// Runs `test` on a plain outbox and on the manual's partitioned one. Both have the manual's roles and source, and the
 /// trigger of `--notify`. Each gets its own server, because the roles have fixed names.
-fn with_each_layout(test: impl Fn(&mut World)) {
+pub(super) fn with_each_layout(test: impl Fn(&mut World)) {
     let partitions = include_str!("../../../docs/partitions.md");
     for layout in ["", manual::block(partitions, "sql")] {
         let server = Postgres::start(&Default::default());
@@ -110,9 +110,8 @@ fn a_purge_deletes_at_most_a_thousand_rows_in_each_transaction() {
     assert_eq!(texts(&mut world, sizes), ["1000", "1000", "500"]);
 }
 
-/// An empty variable counts as unset, so a command that passed the URL in `DATABASE_URL` fell back on production's.
 #[test]
-fn the_staging_command_leaves_production_alone_if_its_variable_is_empty() {
+fn the_staging_command_leaves_production_alone_if_its_file_is_missing_or_empty() {
     let mut production = World::new();
     production.insert("order.paid", "{}");
     let url = production.database.url.clone();
@@ -125,9 +124,11 @@ fn the_staging_command_leaves_production_alone_if_its_variable_is_empty() {
         ("DATABASE_URL_FILE", file.to_str().unwrap()),
         ("OUTBOXD_CONFIG", &config),
     ] {
-        let output = run_in_shell(code("skip --all"), &[variable]);
-        assert_eq!(production.count("WAITING"), 1, "{variable:?}: {output:?}");
-        assert_ne!(output.code, Some(0), "{output:?}");
+        for staging in ["staging_url", "/dev/null"] {
+            let output = run_in_shell(&code("skip --all").replace("staging_url", staging), &[variable]);
+            assert_eq!(production.count("WAITING"), 1, "{variable:?}: {output:?}");
+            assert_ne!(output.code, Some(0), "{output:?}");
+        }
     }
 }
 
@@ -228,19 +229,6 @@ mod slow {
     }
 
     #[test]
-    fn the_purger_erases_the_events_of_one_customer_in_every_status() {
-        with_each_layout(|world| {
-            let queue = world.queue();
-            insert_each_status(world, &queue, "customer-3");
-            world.insert_with(&queue, "customer-4", "ordering_key", "'customer-4'");
-            world.sql(&format!("set role outbox_purger; {}; reset role", code("delete from event_outbox")));
-            assert_eq!(texts(world, "select payload from event_outbox"), ["customer-4"]);
-            world.once(&[], 0);
-            assert_eq!(bodies(world, &queue), ["customer-4"]);
-        });
-    }
-
-    #[test]
     fn staging_publishes_its_own_events_and_none_from_production() {
         with_each_layout(|world| {
             let queue = world.queue();
@@ -248,7 +236,10 @@ mod slow {
             world.insert_with(&queue, "delayed", "available_at", "now() + interval '1 hour'");
             world.sql(&format!("insert into outbox_messages values (1, '{queue}', 'pending')"));
 
-            shell(code("skip --all"), &[("STAGING_URL", &world.database.url_as("outbox_oncall"))]);
+            let file = temp_path();
+            fs::write(&file, world.database.url_as("outbox_oncall")).unwrap();
+            let skip = code("skip --all").replace("staging_url", file.to_str().unwrap());
+            shell(&skip, &[("DATABASE_URL", "postgres://production@127.0.0.1:1/app")]);
             world.sql(code("update outbox_messages"));
             assert_eq!(["WAITING", "FAILED", "DEAD"].map(|it| world.count(it)), [0; 3]);
             world.insert_with(&queue, "staging", "ordering_key", "'customer-3'");

@@ -5,6 +5,7 @@ mod anywhere;
 mod causes;
 mod doubt;
 mod empty_values;
+mod erasure;
 mod faq;
 mod filters;
 mod groups;

@@ -202,7 +202,7 @@ fn a_secret_payload_reaches_only_its_consumer_however_its_event_ends() {
 fn the_manuals_secret_event_is_sent_and_then_erased() {
     let mut world = World::new();
     let queue = world.queue();
-    world.sql(manual::blocks_under(include_str!("../../../docs/events.md"), "Send a secret")[0]);
+    world.sql(manual::block(include_str!("../../../docs/secrets.md"), "sql"));
     world.once(&["--min-age", "0s", "--routing-key", &queue], 0);
     assert!(world.broker.drain(&queue, 1, DEADLINE)[0].text().contains("token"));
     assert_eq!(ids(&mut world, "payload like '%token%'"), [0; 0]);

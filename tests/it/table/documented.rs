@@ -74,11 +74,10 @@ fn the_documented_index_keeps_a_purge_from_reading_a_referencing_table_for_each_
 }
 
 #[test]
-fn the_documented_grant_and_setting_let_the_relay_delete_old_events() {
+fn the_documented_roles_and_setting_let_the_relay_delete_old_events() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
     grant_as_documented(&mut world);
-    world.sql(manual::block(RETENTION, "sql"));
     world.configure(manual::block(RETENTION, "toml"));
     for age in ["31 days", "29 days"] {
         let values = format!("'PUBLISHED', now() - interval '{age}'");

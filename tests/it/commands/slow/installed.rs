@@ -7,8 +7,8 @@ use crate::world::{DEADLINE, OUTBOXD, World, start_shell};
 
 pub(super) const FILE: &str = "outboxd/outboxd.toml";
 const SHOP: &str = "/etc/outboxd/shop.toml";
-pub(super) const DEPLOY: &str = include_str!("../../../../docs/deploy.md");
-const MONITORING: &str = include_str!("../../../../docs/monitoring.md");
+const DEPLOY: &str = include_str!("../../../../docs/deploy.md");
+const RUNNING: &str = include_str!("../../../../docs/running.md");
 
 /// This script also hides the units of an installed package. It drops all capabilities, so that file modes also apply
 /// to root.
@@ -115,7 +115,7 @@ fn the_command_in_an_alert_works_on_a_machine_with_only_the_cron_recipe() {
     etc.write("outboxd/database_url", &world.database.url);
     etc.write("outboxd/amqp_url", &world.amqp_url);
     world.insert_with("order.paid", "{}", "status", "'DEAD'");
-    let crontab = manual::block(manual::section(DEPLOY, "From cron"), "text");
+    let crontab = manual::block(manual::section(RUNNING, "From cron"), "text");
     let variables = Vec::from_iter(crontab.lines().filter_map(|line| line.split_once('=')));
     let mail = ends(&etc, 75, &["alerts"], &variables).stdout;
     let (command, _) = mail.split_once("see: ").unwrap().1.split_once(';').unwrap();
@@ -215,9 +215,9 @@ fn the_manuals_alarm_for_an_instance_watches_that_instance() {
     etc.write("credstore/outboxd.shop.database_url", &shop.database.url);
     etc.write("credstore/outboxd.shop.amqp_url", &shop.amqp_url);
     let ((url, calls), (_log, log_path)) = (uptime_service(), system_log());
-    let section = manual::section(DEPLOY, "Several outboxes");
+    let section = manual::section(RUNNING, "Several outboxes");
     let flag = section.split('`').find(|code| code.starts_with("--config ")).unwrap();
-    let crontab = manual::block(MONITORING, "text").replace("--config /etc/outboxd/outboxd.toml", flag);
+    let crontab = manual::block(DEPLOY, "text").replace("--config /etc/outboxd/outboxd.toml", flag);
     let job = job_of(&crontab, &url, &log_path);
     line_ends(&etc, 0, &job);
     assert_eq!(calls.try_iter().count(), 1);
@@ -342,7 +342,7 @@ fn the_manuals_upgrade_alarm_and_incident_guide_use_the_services_file_although_v
     );
 
     let ((url, _calls), (_log, log_path)) = (uptime_service(), system_log());
-    let job = job_of(manual::block(MONITORING, "text"), &url, &log_path);
+    let job = job_of(manual::block(DEPLOY, "text"), &url, &log_path);
     let output = program_ends(&etc, 0, &["sh", "-c", &job], &world.env());
     assert!(output.stderr.contains("1 dead event"), "{output:?}");
 

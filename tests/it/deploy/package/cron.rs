@@ -1,11 +1,11 @@
-//! The cron recipe, which is printed both in `docs/deploy.md` and in the package's example file.
+//! The cron recipe, which is printed both in `docs/running.md` and in the package's example file.
 
 use std::fs;
 
 use crate::harness::manual;
 use crate::world::{World, run_in_shell};
 
-const DEPLOY: &str = include_str!("../../../../docs/deploy.md");
+const PAGE: &str = include_str!("../../../../docs/running.md");
 
 #[derive(Debug, PartialEq)]
 struct Recipe<'a> {
@@ -13,17 +13,14 @@ struct Recipe<'a> {
     setup: Vec<&'a str>,
     /// The variables and jobs of `/etc/cron.d/outboxd`.
     crontab: Vec<&'a str>,
-    /// The SQL statement that allows the purge.
-    grant: &'a str,
 }
 
 impl Recipe<'_> {
     fn of_manual() -> Recipe<'static> {
-        let (_, section) = DEPLOY.split_once("## From cron").unwrap();
+        let (_, section) = PAGE.split_once("## From cron").unwrap();
         Recipe {
             setup: manual::block(section, "sh").lines().collect(),
             crontab: manual::block(section, "text").lines().collect(),
-            grant: grant_in(section),
         }
     }
 
@@ -31,13 +28,8 @@ impl Recipe<'_> {
         Recipe {
             setup: file.lines().filter_map(|line| line.strip_prefix("#   ")).collect(),
             crontab: file.lines().filter(|line| !line.starts_with('#')).collect(),
-            grant: grant_in(file),
         }
     }
-}
-
-fn grant_in(text: &str) -> &str {
-    text.split('`').find(|code| code.starts_with("grant ")).unwrap()
 }
 
 #[test]
@@ -119,12 +111,11 @@ mod slow {
         let server = Postgres::start(&PostgresOptions::default());
         let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
         grant_as_documented(&mut world);
-        world.sql(recipe.grant);
         let (queue, exchange) = (world.queue(), unique("orders"));
         world.broker.declare_exchange(&exchange, ExchangeType::Topic);
         world.broker.bind(&queue, &exchange, "order.#");
-        fs::write(below_root(CONFIGURATION), manual::block(DEPLOY, "toml").replace("orders", &exchange))
-            .unwrap();
+        let recommended = fs::read_to_string(format!("{root}/usr/share/outboxd/recommended.toml")).unwrap();
+        fs::write(below_root(CONFIGURATION), recommended.replace("orders", &exchange)).unwrap();
 
         let [_, group] = unprivileged_ids();
         let setup = below_root(&recipe.setup.join("\n"))

@@ -144,7 +144,7 @@ fn an_invalid_route_header_or_body_is_a_configuration_error() {
 #[test]
 fn every_toml_example_with_routes_or_sources_is_a_valid_configuration() {
     let pages = [
-        include_str!("../../../../docs/deploy.md"),
+        include_str!("../../../../docs/secrets.md"),
         include_str!("../../../../docs/frameworks.md"),
         include_str!("../../../../docs/routes.md"),
         include_str!("../../../../docs/sources.md"),

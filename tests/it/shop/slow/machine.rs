@@ -75,11 +75,12 @@ impl Machine {
         machine
     }
 
-    /// Replaces the manual's hosts, and its folder outside `/etc`, with those of this machine.
+    /// Replaces the manual's hosts, and its folders outside `/etc`, with those of this machine.
     pub(super) fn localised(&self, text: &str) -> String {
         text.replace("@db/", &format!("@127.0.0.1:{}/", self.postgres.port()))
             .replace("@mq/", &format!("@127.0.0.1:{}/", self.tls_port))
             .replace("127.0.0.1:9790", &format!("127.0.0.1:{}", self.metrics_port))
+            .replace("/usr/share/outboxd/", &format!("'{}'/packaging/", env!("CARGO_MANIFEST_DIR")))
             .replace("/opt/shop/", &format!("'{}'/", self.path("/opt/shop").display()))
     }
 

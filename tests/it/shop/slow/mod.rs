@@ -6,7 +6,7 @@ mod reader;
 use postgres::Client;
 use serde_json::Value;
 
-use super::{CONSUMERS, DEPLOY, INCIDENT};
+use super::{CONSUMERS, DEPLOY, INCIDENT, SECRETS, SHOP};
 use crate::alerts::recipe::{job_of, system_log, uptime_service};
 use crate::harness::manual;
 use machine::Machine;
@@ -43,6 +43,48 @@ fn the_runbooks_lead_through_a_missing_binding_a_full_queue_and_an_outage_of_the
     fill_the_queue(&mut shop, &mut on_call);
     stop_the_broker(&mut shop, &mut on_call);
     send_a_message_by_hand(&mut shop, &mut on_call);
+}
+
+#[test]
+fn only_the_mailer_gets_a_password_reset_and_only_the_audit_notices_a_lost_binding_beside_another() {
+    let mut shop = Shop::set_up();
+    shop.machine.broker().declare_queue("everything", &[]);
+    shop.machine.broker().bind("everything", "orders", "#");
+    send_a_password_reset(&mut shop);
+
+    let audit = shop.machine.read("/etc/cron.d/outboxd-audit");
+    shop.machine.broker().unbind("billing", "orders", "order.#");
+    shop.append("order.paid");
+    shop.wait_until_published();
+    assert!(shop.calls_uptime_service(&audit), "the consumer may only be behind");
+    shop.sql(
+        "update event_outbox set created_at = created_at - interval '2 hours', published_at = published_at - interval '2 hours';
+        update event_inbox set received_at = received_at - interval '2 hours'",
+    );
+    assert!(shop.is_uptime_service_called() && !shop.calls_uptime_service(&audit));
+}
+
+fn send_a_password_reset(shop: &mut Shop) {
+    let insert = |path, before: &str, text: &str| {
+        shop.machine.write(path, &shop.machine.read(path).replace(before, &format!("{text}{before}")));
+    };
+    insert("/opt/shop/declare.py", "broker.close()", manual::block(SECRETS, "python"));
+    insert("/etc/outboxd/outboxd.toml", "[[route]]", manual::block(SECRETS, "toml"));
+    insert("/etc/outboxd/outboxd.toml", r#""billing.dead"]"#, r#""mailer", "#);
+    let mut root = Reader::default();
+    let declare = manual::blocks_under(DEPLOY, "5. Declare the exchange and the queues")[1];
+    root.follow(&mut shop.machine, &format!("```console\n{declare}```"));
+    root.follow(
+        &mut shop.machine,
+        &format!("```sh\n{}outboxd check\nsystemctl restart outboxd\n```", manual::block(SECRETS, "sh")),
+    );
+
+    shop.sql(&format!("set role app; {} reset role", manual::block(SECRETS, "sql")));
+    shop.wait_for_count("event_outbox where status = 'PUBLISHED' and payload = 'null'", 1);
+    let broker = shop.machine.broker();
+    shop.machine.wait_until("the mailer's queue has the token", |_| broker.queue_len("mailer") == 1);
+    assert_eq!(broker.queue_len("everything"), 0);
+    shop.machine.rabbit.ctl(&["purge_queue", "-p", "shop", "mailer"]);
 }
 
 fn lose_the_binding(shop: &mut Shop, on_call: &mut Reader) {
@@ -222,16 +264,21 @@ fn send_published_events_again(shop: &mut Shop, on_call: &mut Reader) {
 }
 
 impl Shop {
-    /// Follows `deploy.md` and `consumers.md`. Another test builds and installs the package of the first step.
+    /// Follows `shop.md` and `deploy.md`. Another test builds and installs the package of the first step.
     fn set_up() -> Shop {
         let mut machine = Machine::new();
         let mut root = Reader::default();
-        root.follow(&mut machine, between(DEPLOY, "2. ", "From cron"));
+        root.follow(&mut machine, between(SHOP, "1. ", "2. "));
+        root.follow(&mut machine, between(DEPLOY, "2. ", "8. "));
+        root.follow(&mut machine, between(SHOP, "2. ", "3. "));
+        root.follow(&mut machine, between(DEPLOY, "8. ", "10. "));
         let mut shop = Shop { database: machine.superuser(), machine };
         assert!(!shop.is_uptime_service_called(), "the shop has no consumer yet");
         shop.assert_queues_are_as_the_consumers_page_says();
 
-        root.follow(&mut shop.machine, between(CONSUMERS, "A whole consumer", "If a message always fails"));
+        shop.machine.write("/opt/shop/billing.py", manual::block(CONSUMERS, "python"));
+        root.follow(&mut shop.machine, SHOP.split_once("## 3. ").unwrap().1);
+        root.follow(&mut shop.machine, manual::section(DEPLOY, "10. Audit each consumer"));
         shop.assert_handled_once_and_in_order();
         assert!(shop.is_uptime_service_called());
         shop
@@ -250,10 +297,14 @@ impl Shop {
         }
     }
 
-    /// Runs the shop's cron job once.
+    /// Runs the shop's cron job for alerts once.
     fn is_uptime_service_called(&self) -> bool {
+        self.calls_uptime_service(&self.machine.read("/etc/cron.d/outboxd"))
+    }
+
+    fn calls_uptime_service(&self, crontab: &str) -> bool {
         let ((url, calls), (_log, log_path)) = (uptime_service(), system_log());
-        self.machine.run(&job_of(&self.machine.read("/etc/cron.d/outboxd"), &url, &log_path));
+        self.machine.run(&job_of(crontab, &url, &log_path));
         calls.try_iter().count() == 1
     }
 

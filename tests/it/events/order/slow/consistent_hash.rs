@@ -18,8 +18,8 @@ fn with_exchange() -> (Rabbit, World) {
         {ok, _, _} = rabbit_plugins:ensure(File)."#,
     );
     let world = World::with_broker(&rabbit.url());
-    let script = manual::block(include_str!("../../../../../docs/deploy.md"), "python");
-    let (start, _) = script.split_once(r#"channel.queue_declare("billing","#).unwrap();
+    let script = include_str!("../../../../../packaging/declare.py");
+    let (start, _) = script.split_once(r#"declare_queue("billing","#).unwrap();
     let script = format!("{start}{}", manual::block(PAGE, "python"));
     let output = Proc::run("/usr/bin/python3", &["-c", &script], &world.env(), DEADLINE);
     assert_eq!(output.code, Some(0), "{output:?}");
