@@ -3,6 +3,7 @@
 //! Each test has a server of its own, because any change of a role's settings ends the kept sessions of a server.
 
 use std::fs;
+use std::time::SystemTime;
 
 use crate::database::restarts::TERMINATE_OTHERS;
 use crate::database::{RUN, amqp_url, goes_on, lines};
@@ -43,14 +44,19 @@ fn a_kept_session_stays_visible_and_notices_a_migration_and_a_lost_privilege() {
     let pid = kept_sessions(&mut world, 1)[0];
 
     world.sql("alter table event_outbox alter last_error type text");
-    wait_until("the relay no longer shortens an error", DEADLINE, || {
-        let id = world.insert("unroutable", "{}");
-        wait_until("the event fails", DEADLINE, || (world.row(id).status != "WAITING").then_some(()));
-        world.client.query("select from event_outbox where length(last_error) > 20", &[]).unwrap().pop()
+    // Events could make the relay open a second session, and keep that one instead. So none comes before the next check.
+    let altered = SystemTime::now();
+    let has_checked = format!("select {SESSIONS} and pid = $1 and query_start - interval '31 seconds' > $2");
+    wait_until("30 seconds have passed", DEADLINE, || {
+        world.client.query(&has_checked, &[&pid, &altered]).unwrap().pop()
     });
-    goes_on(&mut world, &queue, &relay);
     let places = "select count(distinct classid) from pg_locks where locktype = 'advisory' and pid = $1";
     assert_eq!(world.client.query_one(places, &[&pid]).unwrap().get::<_, i64>(0), 8);
+
+    let id = world.insert("unroutable", "{}");
+    wait_until("the event fails", DEADLINE, || (world.row(id).status != "WAITING").then_some(()));
+    world.client.query_one("select from event_outbox where length(last_error) > 20", &[]).unwrap();
+    goes_on(&mut world, &queue, &relay);
     assert_eq!(lines(&relay, "outage"), 0, "{relay}");
 
     world.sql("delete from event_outbox");
