@@ -12,8 +12,8 @@
 #   kubectl rollout status deployment/outboxd
 #   kubectl exec "$pod" -- outboxd check
 #
-# Leave out `init` if your migrations create the table. Once the table exists, give the relay's role the grants of
-# docs/privileges.md. The new pod becomes ready when it can use the table, both servers answer, a route works, and the
+# Leave out `init` if your migrations create the table. Once the table exists, create the roles with
+# packaging/roles.sql. The new pod becomes ready when it can use the table, both servers answer, a route works, and the
 # alarm runs. The lines name the newest pod, because in an upgrade `kubectl exec deployment/outboxd` reaches the old one.
 #
 # Port 9790 has no password, and other pods can reach it unless a NetworkPolicy forbids that.
