@@ -51,4 +51,4 @@ select {function}($keys)
 -- Cancels an event, in the caller's transaction.
 -- Locks: the event's row, until the transaction ends. The statement waits while a relay is sending the event.
 -- $event_id text
-select {function}($event_id)
+select {cancel}($event_id)

@@ -38,6 +38,11 @@ select
     named is not null or strpos(prosrc, 'pg_notify(''outboxd_''') > 0 as resembles_ours,
     (select relname::text from pg_class where oid = served and oid is distinct from to_regclass($table)) as other_table,
     {locks_key} as locks_key,
+    (
+        select concat('alter function ', ours.oid::regprocedure, ' owner to ', relowner::regrole)
+        from pg_class
+        where oid = to_regclass($table) and relowner <> proowner
+    ) as give_to_owner,
     (select substr(setting, 10) from unnest(proconfig) as setting where setting ilike 'timezone=%') as time_zone,
     exists (
         select from pg_trigger where tgrelid = to_regclass($table) and tgfoid = ours.oid and tgenabled in ('O', 'A')
@@ -119,11 +124,28 @@ if exists (
     where attrelid = outbox and attname = 'payload' and typcategory <> 'S'
 ) then
     raise warning datatype_mismatch using message = concat(
-        'the payload of table ', {table_name}, ' is not text, so the append functions of this file were skipped: ',
+        'the payload of table ', {table_name}, ' is not text, so the append and cancel functions of this file were skipped: ',
         'if you call them, run outboxd init on this table, without --print'
     );
     return;
 end if;
+
+-- part: give_to_owner
+-- Gives the function with the oid {column} to the table's owner. This is PL/pgSQL for {after}.
+for existing in
+    select relowner::regrole, relnamespace::regnamespace
+    from pg_class
+    where oid = outbox and not has_schema_privilege(relowner, relnamespace, 'create')
+        and current_setting('is_superuser') = 'off' and relowner <> (select proowner from pg_proc where oid = {column})
+loop
+    raise invalid_object_definition using message = concat(
+        'the owner of table ', outbox::regclass, ' cannot get the function ', {column}::regproc,
+        '; run: grant create on schema ', existing.relnamespace, ' to ', existing.relowner
+    );
+end loop;
+execute concat(
+    'alter function ', {column}::regprocedure, ' owner to ', (select relowner::regrole from pg_class where oid = outbox)
+);
 
 -- part: close_canceller
 -- Gives the function {canceller} to the table's owner, as whom it runs. If that function is new, takes from PUBLIC and the
@@ -131,9 +153,7 @@ end if;
 declare
     canceller constant oid := to_regprocedure(prefix || {canceller});
 begin
-execute concat(
-    'alter function ', canceller::regprocedure, ' owner to ', (select relowner::regrole from pg_class where oid = outbox)
-);
+{give_to_owner canceller}
 for existing in
     select case grantee when 0 then 'public' else grantee::regrole::text end as visitor
     from pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner)))
@@ -151,10 +171,10 @@ exists (
 )
 
 -- part: require_zone
--- Fails if the append function would write deadlines or due times in the time zone of each caller. This is PL/pgSQL for
--- {before}, in SQL that was printed without the setting time_zone.
-if {lacks_zone 'expired_at', 'available_at'} and not exists (
-    select from pg_proc, unnest(proconfig) as setting where oid = any(functions) and lower(setting) ~ '^timezone='
+-- Fails unless both the append and the cancel function have a time zone, because they would otherwise write deadlines or due
+-- times in the zone of each caller. This is PL/pgSQL for {before}, in SQL that was printed without the setting time_zone.
+if {lacks_zone 'expired_at', 'available_at'} and (
+    select count(*) < 2 from pg_proc, unnest(proconfig) as setting where oid = any(functions) and lower(setting) ~ '^timezone='
 ) then
     raise datatype_mismatch using message = concat(
         'table ', {table_name}, ' has deadlines or due times without a time zone: print this SQL again with ',

@@ -32,20 +32,7 @@ declare
     orderer constant oid := to_regprocedure(prefix || {orderer});
     argument constant text := {trigger_argument};
 begin
-for existing in
-    select relowner::regrole, relnamespace::regnamespace
-    from pg_class
-    where oid = outbox and not has_schema_privilege(relowner, relnamespace, 'create')
-        and current_setting('is_superuser') = 'off' and relowner <> (select proowner from pg_proc where oid = orderer)
-loop
-    raise invalid_object_definition using message = concat(
-        'the owner of table ', outbox::regclass, ' cannot get the function of its trigger; run: grant create on schema ',
-        existing.relnamespace, ' to ', existing.relowner
-    );
-end loop;
-execute concat(
-    'alter function ', orderer::regprocedure, ' owner to ', (select relowner::regrole from pg_class where oid = outbox)
-);
+{give_to_owner orderer}
 if not {has_order_trigger} then
     for existing in
         select tgname, tgrelid::regclass

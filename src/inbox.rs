@@ -46,7 +46,7 @@ use crate::outbox::table::{QueryResult, protect};
 const PURGING: &str = "purging event_inbox";
 
 /// The default remedy for a missing privilege is written for a relay's role, but the inbox uses the consumer's role.
-const PRIVILEGES: &str = "grant the role outbox_consumer to this role (docs/privileges.md)";
+const PRIVILEGES: &str = "a consumer's role needs the privileges of outbox_consumer (docs/privileges.md)";
 
 /// One transaction of a purge deletes at most this many rows.
 const BATCH: u64 = 1_000;

@@ -4,6 +4,7 @@
 create or replace function {function}(event_id text) returns boolean
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
+set row_security = off
 set enable_seqscan = off
 set jit = off
 as $body$
@@ -11,6 +12,7 @@ as $body$
 declare
     outbox constant regclass := $name${table}$name$;
     caller constant name := coalesce(nullif(current_setting('role'), 'none'), session_user);
+    obstacle text;
     is_partitioned boolean;
     usual_path text;
     error_max integer;
@@ -18,21 +20,35 @@ declare
     new_error text;
     is_cancelled boolean;
 begin
-    -- A dump without privileges lets PUBLIC execute this function again.
-    if not has_any_column_privilege(caller, outbox, 'insert') then
-        raise insufficient_privilege using message = concat(
-            'role ', caller, ' may not cancel events, because it may not insert into table ', outbox
-        );
-    end if;
     select
+        case
+            -- A dump without privileges lets PUBLIC execute this function again.
+            when not has_any_column_privilege(caller, outbox, 'insert') then 'it may not insert into table '
+            when relrowsecurity and not pg_has_role(caller, relowner, 'usage')
+                and not (select rolbypassrls from pg_roles where rolname = caller)
+                then 'that would bypass the row security of table '
+        end,
         relkind = 'p',
         concat('pg_catalog, ', relnamespace::regnamespace, ', public, pg_temp'),
         least(nullif(greatest(atttypmod, typtypmod), -1) - 4, 1000)
-    into is_partitioned, usual_path, error_max
+    into obstacle, is_partitioned, usual_path, error_max
     from pg_class
     join pg_attribute on attrelid = pg_class.oid and attname = 'last_error'
     join pg_type on pg_type.oid = atttypid
     where pg_class.oid = outbox;
+    -- A role that may not execute this function has come through a SECURITY DEFINER function of the application, which
+    -- decides for itself who may cancel. The catalog is searched for this text, because a function cannot ask for its own name.
+    if obstacle is not null then
+        if (
+            select bool_or(has_function_privilege(caller, oid, 'execute'))
+            from pg_proc
+            where prosecdef and strpos(prosrc, ' may not cancel events, because ') > 0
+        ) is not false then
+            raise insufficient_privilege using
+                message = concat('role ', caller, ' may not cancel events, because ', obstacle, outbox),
+                hint = 'To cancel for such a role, call this function in a SECURITY DEFINER function of your own. The role itself must then lack the privilege to execute this one.';
+        end if;
+    end if;
 
     -- A row that is published moves to another partition, which fails the statement that waits for its lock. The next
     -- statement sees the moved row, unless the transaction keeps its first snapshot.

@@ -115,7 +115,7 @@ impl Writer {
     /// # Errors
     /// Fails in the same cases as [`cancel`].
     pub fn cancel(&self, transaction: &mut Transaction<'_>, event_id: &str) -> Result<bool> {
-        let statement = render(sql::append::CANCEL, &[("function", &Function::Cancel.name(&self.table))]);
+        let statement = render(sql::append::CANCEL, &[("cancel", &Function::Cancel.name(&self.table))]);
         transaction
             .value(&statement, values![event_id])
             .map_err(|error| refused(&self.table, Function::Cancel, &error))
@@ -329,8 +329,9 @@ pub fn lock_keys(transaction: &mut Transaction<'_>, keys: &[impl AsRef<str>]) ->
 /// Cancels an event of the table `event_outbox`, such as a reminder, in the caller's transaction.
 ///
 /// Returns true if no relay will send the event once the transaction has committed, also if it was cancelled before or
-/// has expired. An earlier attempt that got no confirm may still have arrived. Returns false if the event is published
-/// or unknown. The event becomes SKIPPED, and its id stays taken.
+/// has expired. The message may still arrive if RabbitMQ did not confirm an earlier attempt, or if a relay crashed or
+/// lost the database while sending it. Returns false if the event is published or unknown. A cancelled event is
+/// SKIPPED, and its id stays taken.
 ///
 /// ```no_run
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -349,8 +350,9 @@ pub fn lock_keys(transaction: &mut Transaction<'_>, keys: &[impl AsRef<str>]) ->
 /// The role needs `insert` on the table, and `execute` on the SQL function `outbox_cancel`.
 ///
 /// # Errors
-/// Every error aborts the transaction: a timeout, a missing function or privilege, or a lost session. At REPEATABLE
-/// READ or SERIALIZABLE, the call fails with [`Kind::Conflict`] if the event has changed since the transaction began.
+/// Every error aborts the transaction: a timeout, a missing function or privilege, row security that applies to the
+/// role, or a lost session. At REPEATABLE READ or SERIALIZABLE, the call fails with [`Kind::Conflict`] if the event has
+/// changed since the transaction began.
 pub fn cancel(transaction: &mut Transaction<'_>, event_id: &str) -> Result<bool> {
     default_writer().cancel(transaction, event_id)
 }

@@ -105,7 +105,7 @@ settings! {
     Failures {
         max_failures: u32 = "3", "failed attempts until an event is DEAD",
             count!(u32, "1" to "1000");
-        on_dead: OnDead = "block", "a DEAD event holds up its key (block) or not (skip)",
+        on_dead: OnDead = "block", "DEAD holds up its key (block) or not (skip)",
             ON_DEAD;
         backoff_base: Duration = "30s", "max. delay of first retry; then doubles",
             duration!("1ms" to "24h", like "30s");

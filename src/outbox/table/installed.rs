@@ -9,7 +9,7 @@ use super::{QueryResult, init_command, zones};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::item;
-use crate::error::remedy::{Remedy, ShellCommand};
+use crate::error::remedy::{Command, Remedy, ShellCommand};
 use crate::outbox::connect::connection::Connection;
 use crate::outbox::sql::{self, ClientExt, quoted_table, values, with_parts};
 
@@ -37,6 +37,8 @@ pub(super) struct Installed {
     /// This is the configured zone if the function has to write times in it, and does not.
     pub(super) lacking_zone: Option<String>,
     pub(super) has_trigger: bool,
+    /// The statement that gives the function to the table's owner, if it has to run as that role and does not.
+    give_to_owner: Option<String>,
     name: String,
     /// The signature of an application's function that a call of this one could reach instead.
     overload: Option<String>,
@@ -75,6 +77,7 @@ impl Installed {
                 locks_keys: false,
                 lacking_zone: needed_zone.map(Into::into),
                 has_trigger: false,
+                give_to_owner: None,
                 name,
                 overload: None,
             });
@@ -100,6 +103,8 @@ impl Installed {
             locks_keys: function.inserts() && locks_key,
             lacking_zone: needed_zone.filter(|zone| !is_own(zone)).map(Into::into),
             has_trigger: row.try_get("has_trigger")?,
+            // `order.rs` reports the owner of the trigger's function.
+            give_to_owner: if function == Function::Cancel { row.try_get("give_to_owner")? } else { None },
             name,
             overload: row.try_get("overload")?,
         })
@@ -142,7 +147,10 @@ impl Installed {
                 "has been edited, so init does not update it".into(),
                 run_init("to undo the edit, drop the function, and run:"),
             ),
-            (Body::Current, None) => return None,
+            (Body::Current, None) => (
+                "does not run as the table's owner, so it may fail".into(),
+                Remedy::step("as a superuser, run:", Command::Sql(self.give_to_owner.clone()?)),
+            ),
         };
         Some(Finding::warning(item::APPEND, format!("function {} {what}", self.name), remedy))
     }

@@ -17,6 +17,7 @@ const SAMPLES: Texts = &[
     ("behind", "sequence::behind"),
     ("beyond", ">"),
     ("changed_rows", "{rows_by_ctid {column}}"),
+    ("cancel", "outbox_cancel"),
     ("canceller", "'outbox_cancel(text)'"),
     ("channel", "outboxd"),
     ("claim_max_idle_ms", "1"),

@@ -9,8 +9,9 @@ use postgres::{Client, NoTls};
 
 use super::rows;
 use super::upgrade::{COMMAND, PRINTED};
-use crate::harness::{Postgres, PostgresOptions, Servers, wait_until};
+use crate::harness::{Postgres, PostgresOptions, Servers, describe, wait_until};
 use crate::table::partitioned::layout;
+use crate::table::shapes::complaints;
 use crate::world::{DEADLINE, World, init};
 
 fn cancels(client: &mut Client, event_id: &str) -> bool {
@@ -211,6 +212,33 @@ fn only_a_role_that_may_execute_the_function_and_insert_events_can_cancel() {
             )
             .unwrap();
     }
+}
+
+#[test]
+fn row_security_stops_a_direct_call_and_a_function_of_the_application_decides_for_itself() {
+    let mut world = World::new();
+    let mut tenant = writer(&mut world);
+    let mut visitor = Client::connect(&world.create_role("select (id)").url, NoTls).unwrap();
+    let owner = world.create_role("select").name;
+    world.sql(&format!(
+        "select outbox_append('t', '{{}}', event_id => 'a');
+        create function pay() returns boolean language sql security definer return outbox_cancel('a');
+        alter table event_outbox enable row level security, owner to {owner}"
+    ));
+    let said = complaints(&world);
+    let (_, remedy) =
+        said.lines().find(|line| line.contains("outbox_cancel")).unwrap().split_once("run: ").unwrap();
+    world.sql(remedy);
+    assert!(!complaints(&world).contains("outbox_cancel"));
+
+    let error = tenant.batch_execute("select outbox_cancel('a')").unwrap_err();
+    assert!(describe(&error).contains("would bypass the row security"), "{error:?}");
+    assert!(visitor.query_one("select pay()", &[]).unwrap().get::<_, bool>(0));
+    assert!(cancels(&mut world.client, "a"));
+
+    // The owner would find no row, which must not look like an unknown event.
+    world.sql("alter table event_outbox force row level security");
+    assert!(visitor.batch_execute("select pay()").is_err());
 }
 
 #[test]
