@@ -4,7 +4,7 @@
 --   psql URL -v table=event_outbox -f roles.sql
 --
 -- Write the table's name as in SQL, with its schema if necessary. The roles get no password, so give one to each that logs in.
--- The script can be run again, and takes no privilege away. In a consumer's own database, it grants those on the inbox.
+-- The script can be run again. In a consumer's own database, it grants those on the inbox.
 
 \set ON_ERROR_STOP on
 \if :{?table}
@@ -73,11 +73,22 @@ begin
     execute format('grant insert, select (id, event_id) on %s to outbox_writer', outbox);
     for name in
         select oid::regprocedure
-        from pg_proc
-        where pronamespace = quote_ident(ours.nspname)::regnamespace and proname ~ '_(append|cancel)$'
-            and strpos(prosrc, '."' || replace(ours.relname, '"', '""') || '"') > 0
+        from (
+            values ('append', 'append'), ('append_bytes', 'bytes'), ('append_ordered', 'ordered'), ('lock_keys', 'lock_keys'),
+                ('cancel', 'cancel')
+        ) as functions (suffix, short_suffix)
+        join pg_proc on pronamespace = quote_ident(ours.nspname)::regnamespace and proname::text = case
+            when ours.relname = 'event_outbox' then 'outbox_' || suffix
+            when length(ours.relname || '_' || suffix) <= 63 then ours.relname || '_' || suffix
+            else left(ours.relname, 62 - length(short_suffix)) || '_' || short_suffix
+        end
+        where strpos(prosrc, '."' || replace(ours.relname, '"', '""') || '"') > 0
     loop
         execute format('grant execute on function %s to outbox_writer', name);
+        -- A dump without privileges lets every role execute that function again.
+        if name like '%cancel%(text)' then
+            execute format('revoke execute on function %s from public', name);
+        end if;
     end loop;
 
     -- `outboxd check` reads the sequence of the row ids, and an insert into a serial column draws from it.

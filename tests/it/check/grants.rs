@@ -159,6 +159,11 @@ fn the_roles_script_covers_secrets_cancelling_and_the_audit_for_a_table_of_any_n
     assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
     world.sql(r#"alter table app."Events" owner to owner; drop function app."Events_cancel""#);
     assert_eq!(world.outboxd(&["init", "--table", "app.Events"]).code, Some(0));
+    world.sql(
+        r#"grant execute on function app."Events_cancel" to public;
+        create function app.order_cancel(text) returns void language sql as 'delete from app."Events"';
+        revoke execute on function app.order_cancel, app."Events_append" from public"#,
+    );
     for _ in 0..2 {
         assert_eq!(run_script(&url, &["-v", r#"table=app."Events""#]).code, Some(0));
     }
@@ -181,6 +186,9 @@ fn the_roles_script_covers_secrets_cancelling_and_the_audit_for_a_table_of_any_n
         let output = run(&arguments, &servers_env(&world.database.url_as(role), &world.amqp_url));
         assert_eq!(output.code, Some(0), "{role} {line}: {output:?}");
     }
+    let stay_closed = r#"select where not has_function_privilege('anon', 'app."Events_cancel"(text)', 'execute')
+        and not has_function_privilege('outbox_writer', 'app.order_cancel(text)', 'execute')"#;
+    world.client.query_one(stay_closed, &[]).unwrap();
     let left = r#"select string_agg(status || ' ' || payload, ', ' order by id) from app."Events""#;
     assert_eq!(world.client.query_one(left, &[]).unwrap().get::<_, &str>(0), "SKIPPED {}, PUBLISHED null");
     let replays = r#"select from pg_class where oid = 'app."Events_replays"'::regclass
