@@ -17,7 +17,7 @@ fn deletes() -> Vec<&'static str> {
 
 /// Writes one event of each status for a customer, a delayed one, and a secret one.
 fn write_events(world: &mut World, queue: &str, customer: u32) {
-    let named = format!(r#"{{"customer": {customer}}}"#);
+    let named = format!(r#" {{"customer": {customer}}}"#);
     for status in ["PUBLISHED", "EXPIRED", "SKIPPED", "WAITING", "FAILED", "DEAD"] {
         let published_at = if status == "PUBLISHED" { "now()" } else { "null" };
         let values = format!("'{named}', '{status}', {published_at}");
