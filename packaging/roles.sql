@@ -22,6 +22,12 @@ declare
     outbox constant regclass := to_regclass(current_setting('outboxd.roles_table'));
     inbox constant regclass := to_regclass('event_inbox');
     everybody constant text := 'outbox_relay, outbox_oncall, outbox_purger, outbox_writer';
+    -- Default privileges, such as Supabase's, can open a new table or function to the visitors of a web API.
+    visitors constant text := (
+        select concat_ws(', ', 'public', string_agg(rolname, ', '))
+        from pg_roles
+        where rolname in ('anon', 'anonymous', 'web_anon', 'authenticated')
+    );
     ours record;
     replays text;
     name text;
@@ -52,7 +58,7 @@ begin
         return;
     end if;
 
-    select relname, nspname, relowner::regrole as owner into ours
+    select relname, nspname, relrowsecurity, relowner::regrole as owner into ours
     from pg_class
     join pg_namespace on pg_namespace.oid = relnamespace
     where pg_class.oid = outbox;
@@ -79,16 +85,23 @@ begin
         ) as functions (suffix, short_suffix)
         join pg_proc on pronamespace = quote_ident(ours.nspname)::regnamespace and proname::text = case
             when ours.relname = 'event_outbox' then 'outbox_' || suffix
-            when length(ours.relname || '_' || suffix) <= 63 then ours.relname || '_' || suffix
-            else left(ours.relname, 62 - length(short_suffix)) || '_' || short_suffix
+            when octet_length(ours.relname || '_' || suffix) <= 63 then ours.relname || '_' || suffix
+            -- A long name is cut, so that it has at most 63 bytes with its suffix.
+            else (
+                select max(left(ours.relname, n))
+                from generate_series(1, 63) as n
+                where octet_length(left(ours.relname, n) || '_' || short_suffix) <= 63
+            ) || '_' || short_suffix
         end
         where strpos(prosrc, '."' || replace(ours.relname, '"', '""') || '"') > 0
     loop
-        execute format('grant execute on function %s to outbox_writer', name);
-        -- A dump without privileges lets every role execute that function again.
         if name like '%cancel%(text)' then
-            execute format('revoke execute on function %s from public', name);
+            -- A dump without privileges lets every role execute that function again.
+            execute format('revoke execute on function %s from %s', name, visitors);
+            -- Under row security, the function refuses a writer, who then needs a function of the application's own.
+            continue when ours.relrowsecurity;
         end if;
+        execute format('grant execute on function %s to outbox_writer', name);
     end loop;
 
     -- `outboxd check` reads the sequence of the row ids, and an insert into a serial column draws from it.
@@ -120,12 +133,7 @@ begin
             )
         $sql$, replays);
         execute format('alter table %s owner to %s', replays, ours.owner);
-        -- Default privileges, such as Supabase's, can open a new table to the visitors of a web API.
-        for name in
-            select 'public' union select rolname from pg_roles where rolname in ('anon', 'anonymous', 'web_anon', 'authenticated')
-        loop
-            execute format('revoke all on %s from %s', replays, name);
-        end loop;
+        execute format('revoke all on %s from %s', replays, visitors);
     end if;
     execute format('grant select, insert, update, delete on %s to outbox_relay, outbox_oncall', replays);
 

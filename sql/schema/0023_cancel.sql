@@ -4,7 +4,6 @@
 create or replace function {function}(event_id text) returns boolean
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
-set row_security = off
 set enable_seqscan = off
 set jit = off
 as $body$
@@ -20,6 +19,12 @@ declare
     new_error text;
     is_cancelled boolean;
 begin
+    -- An event that a policy hides from the owner would look unknown.
+    if row_security_active(outbox) then
+        raise insufficient_privilege using message = concat(
+            'no event can be cancelled, because row security applies to the owner of this function on table ', outbox
+        );
+    end if;
     select
         case
             -- A dump without privileges lets PUBLIC execute this function again.
@@ -42,7 +47,7 @@ begin
         if (
             select bool_or(has_function_privilege(caller, oid, 'execute'))
             from pg_proc
-            where prosecdef and strpos(prosrc, ' may not cancel events, because ') > 0
+            where prosecdef and strpos(prosrc, ' may not cancel events, because ') > 0 and strpos(prosrc, $name${table}$name$) > 0
         ) is not false then
             raise insufficient_privilege using
                 message = concat('role ', caller, ' may not cancel events, because ', obstacle, outbox),

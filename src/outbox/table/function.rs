@@ -23,7 +23,7 @@ pub(super) const FINGERPRINTS: [&str; 10] = [
     "bd94d45cbab9ed58", // 0018_append
     "1c94c508c7b1a961", // 0021_append
     "09436e80d7dcb87d", // 0022_order_at_commit
-    "57be95e687ff44e4", // 0023_cancel
+    "560f718f1d6949a2", // 0023_cancel
 ];
 
 /// An SQL function that `init` creates in the table's schema.

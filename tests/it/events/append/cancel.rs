@@ -162,11 +162,15 @@ fn a_cancel_runs_the_tables_triggers_and_fails_to_cancel_what_they_keep() {
     let mut world = World::new();
     world.sql(
         "create table kept as select 'a' as event_id;
+         alter table kept enable row level security, force row level security;
+         create policy everybody on kept using (true);
          create function keep() returns trigger language plpgsql as
              'begin return case when new.event_id in (table kept) then old else new end; end';
          create trigger keep before update on event_outbox for each row execute function keep();
          select outbox_append('t', '{}', event_id => id) from unnest(array['a', 'b']) as id",
     );
+    let owner = world.create_role("all").name;
+    world.sql(&format!("alter table kept owner to {owner}; alter function outbox_cancel owner to {owner}"));
     let mut writer = writer(&mut world);
     assert_eq!(["a", "b"].map(|id| cancels(&mut writer, id)), [false, true]);
 }
@@ -230,6 +234,10 @@ fn row_security_stops_a_direct_call_and_a_function_of_the_application_decides_fo
         said.lines().find(|line| line.contains("outbox_cancel")).unwrap().split_once("run: ").unwrap();
     world.sql(remedy);
     assert!(!complaints(&world).contains("outbox_cancel"));
+
+    // The privilege for another outbox's function does not concern this one.
+    assert_eq!(world.outboxd(&["init", "--table", "two"]).code, Some(0));
+    world.sql("grant execute on function two_cancel to public");
 
     let error = tenant.batch_execute("select outbox_cancel('a')").unwrap_err();
     assert!(describe(&error).contains("would bypass the row security"), "{error:?}");
