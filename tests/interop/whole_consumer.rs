@@ -4,7 +4,7 @@ use std::fs;
 
 use tempfile::TempPath;
 
-use crate::harness::{Postgres, PostgresOptions, Proc, wait_until};
+use crate::harness::{Postgres, PostgresOptions, Proc, manual, wait_until};
 use crate::recipes::{code_blocks, declare_printed_queue};
 use crate::stacks::roles;
 use crate::world::{DEADLINE, World, init, servers_env, temp_path};

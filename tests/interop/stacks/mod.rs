@@ -198,12 +198,10 @@ fn an_outbox_that_is_moved_for_drizzle_keeps_its_privileges_and_its_replays() {
     let mut world = World::new();
     moves_for_drizzle_and_publishes(&Project::new("Drizzle", "drizzle"), &mut world);
 
-    let sql = "select has_function_privilege('public', 'outbox.outbox_append'::regproc, 'execute')";
-    assert!(
-        !world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0),
-        "every role may call outbox_append"
-    );
-    let other_roles = "set role outbox_purger; delete from outbox.event_outbox;
+    let sql = "select has_function_privilege('public', 'outbox.outbox_cancel'::regproc, 'execute')";
+    assert!(!world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0), "every role may cancel events");
+    let other_roles = "set role outbox_writer; select outbox.outbox_cancel('unknown');
+        set role outbox_purger; delete from outbox.event_outbox;
         set role outbox_oncall; select from outbox.event_outbox_replays";
     world.sql(&roles::rename(other_roles, &world.database));
 }
