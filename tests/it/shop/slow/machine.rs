@@ -72,6 +72,11 @@ impl Machine {
             "/etc/systemd/system/outboxd.service",
             include_str!("../../../../packaging/outboxd.service"),
         );
+        // Each machine needs a port of its own for the metrics, so the package's files are localised too.
+        for name in ["roles.sql", "declare.py", "recommended.toml"] {
+            let text = fs::read_to_string(format!("packaging/{name}")).unwrap();
+            machine.write(&format!("/usr/share/outboxd/{name}"), &machine.localised(&text));
+        }
         machine
     }
 
@@ -80,7 +85,7 @@ impl Machine {
         text.replace("@db/", &format!("@127.0.0.1:{}/", self.postgres.port()))
             .replace("@mq/", &format!("@127.0.0.1:{}/", self.tls_port))
             .replace("127.0.0.1:9790", &format!("127.0.0.1:{}", self.metrics_port))
-            .replace("/usr/share/outboxd/", &format!("'{}'/packaging/", env!("CARGO_MANIFEST_DIR")))
+            .replace("/usr/share/outboxd/", &format!("'{}'/", self.path("/usr/share/outboxd").display()))
             .replace("/opt/shop/", &format!("'{}'/", self.path("/opt/shop").display()))
     }
 

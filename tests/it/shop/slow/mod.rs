@@ -3,12 +3,15 @@
 mod machine;
 mod reader;
 
+use std::thread;
+
 use postgres::Client;
 use serde_json::Value;
 
 use super::{CONSUMERS, DEPLOY, INCIDENT, SECRETS, SHOP};
 use crate::alerts::recipe::{job_of, system_log, uptime_service};
 use crate::harness::manual;
+use crate::world::DEADLINE;
 use machine::Machine;
 use reader::{Reader, between};
 
@@ -303,7 +306,11 @@ impl Shop {
     }
 
     fn calls_uptime_service(&self, crontab: &str) -> bool {
-        let ((url, calls), (_log, log_path)) = (uptime_service(), system_log());
+        let ((url, calls), (log, log_path)) = (uptime_service(), system_log());
+        // A log that nobody reads would block a job that prints many lines.
+        log.set_nonblocking(false).unwrap();
+        log.set_read_timeout(Some(DEADLINE)).unwrap();
+        thread::spawn(move || while log.recv(&mut [0]).is_ok() {});
         self.machine.run(&job_of(crontab, &url, &log_path));
         calls.try_iter().count() == 1
     }
