@@ -4,7 +4,8 @@
 --   psql URL -v table=event_outbox -f roles.sql
 --
 -- Write the table's name as in SQL, with its schema if necessary. The roles get no password, so give one to each that logs in.
--- The script can be run again. In a consumer's own database, it grants those on the inbox.
+-- The script can be run again. In a consumer's own database, it grants only the privileges on the inbox.
+-- Each run takes the privilege to cancel events from PUBLIC and from the visitors of a web API, such as `authenticated`.
 
 \set ON_ERROR_STOP on
 \if :{?table}
@@ -98,7 +99,8 @@ begin
         if name like '%cancel%(text)' then
             -- A dump without privileges lets every role execute that function again.
             execute format('revoke execute on function %s from %s', name, visitors);
-            -- Under row security, the function refuses a writer, who then needs a function of the application's own.
+            -- The function refuses a role to which row security applies. Such a role cancels through a SECURITY DEFINER
+            -- function of the application, and must then lack this privilege. Grant it yourself to a role with BYPASSRLS.
             continue when ours.relrowsecurity;
         end if;
         execute format('grant execute on function %s to outbox_writer', name);
@@ -111,7 +113,7 @@ begin
         execute format('grant usage on sequence %s to outbox_writer', name);
     end if;
 
-    -- A name has at most 63 bytes.
+    -- outboxd cuts the table's name too, because PostgreSQL allows a name only 63 bytes.
     name := ours.relname;
     while octet_length(name) > 55 loop
         name := left(name, -1);

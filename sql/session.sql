@@ -59,7 +59,7 @@ select
     current_setting('transaction_timeout', true) is not null as has_transaction_timeout
 
 -- name: origin
--- Returns a text that differs between two logins if a session of the first may not do what the second would do.
+-- Returns a text that differs between two logins if the session of the earlier one may behave differently from a new session.
 -- $table text: the outbox's quoted name
 -- Locks: none.
 select concat_ws(

@@ -1,6 +1,7 @@
 -- This function marks an event as SKIPPED in the transaction of its caller, as outboxd skip does. It returns true if no
 -- relay will send the event from now on. If a relay is sending the event, the function waits for the outcome.
--- It runs as the table's owner, so that a writer needs only INSERT. Its settings let one plan serve every size of the table.
+-- It runs as the table's owner, so that its caller needs no UPDATE. Sequential scans are off, because a session keeps
+-- the plans that it has made while the table was empty.
 create or replace function {function}(event_id text) returns boolean
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -27,7 +28,7 @@ begin
     end if;
     select
         case
-            -- A dump without privileges lets PUBLIC execute this function again.
+            -- EXECUTE alone is not enough, because a dump without privileges gives it to PUBLIC again.
             when not has_any_column_privilege(caller, outbox, 'insert') then 'it may not insert into table '
             when relrowsecurity and not pg_has_role(caller, relowner, 'usage')
                 and not (select rolbypassrls from pg_roles where rolname = caller)
@@ -88,7 +89,7 @@ begin
                 event.available_at := clock_timestamp();
             end if;
             new_error := left(event.error, error_max);
-            -- Such a database cuts by bytes, and may have split a character.
+            -- In a SQL_ASCII database, left() counts bytes, and so may have split a character.
             if new_error <> event.error and getdatabaseencoding() = 'SQL_ASCII' then
                 new_error := regexp_replace(new_error collate "C", '[^ -~]+$', '');
             end if;

@@ -31,8 +31,8 @@ const EXAMPLES: usize = 3;
 /// The caller is given at most this many missing events at a time.
 const MISSING_MAX: usize = 1_000;
 
-/// A page of the inbox has a number of rows in this range, and as many as are likely to take `PAGE_TIME`. Large pages
-/// save round trips. But each row is looked up in the outbox, which may take a read from the disk.
+/// Within this range, a page of the inbox has as many rows as the audit can handle in about `PAGE_TIME`. Large pages
+/// save round trips, but could time out, because looking each row up in the outbox may take a read from the disk.
 const INBOX_PAGE_ROWS: RangeInclusive<f64> = 2_000.0..=10_000.0;
 const PAGE_TIME: Duration = Duration::from_secs(1);
 

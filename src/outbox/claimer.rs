@@ -38,7 +38,7 @@ pub(crate) struct Claimer {
 struct Presence {
     /// This is `None` unless the relay works.
     own: Option<Announcement>,
-    /// The other relays, as a session has last found them. The list stays here until the relay takes it.
+    /// The other relays that the latest announcement has found. The list stays here until the relay takes it.
     peers: Option<Peers>,
 }
 

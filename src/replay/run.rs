@@ -41,8 +41,8 @@ const STREAM_LAG: Duration = Duration::from_secs(7);
 const BURST_SECONDS: f64 = 0.1;
 
 /// The checkpoint is saved at this interval, and when the replay stops. A replay that is killed repeats what it has
-/// sent since then. Saving takes four round trips, which after each window would be most of the time with a distant
-/// database.
+/// sent since then. Saving takes four round trips, so with a distant database, saving after each window would take
+/// most of the time.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 
 const NEEDS_WRITE_PERMISSION: &str = "the broker's user needs the write permission on amq.default";
@@ -261,7 +261,7 @@ impl ReplayRun<'_> {
             let (taken, batches) =
                 published::by_size(&mut self.store.outbox, offered, self.config.window_bytes)?;
             (_, rows) = rows.split_at(taken);
-            // The server looks up every row that it is offered, although only a few large ones are taken.
+            // The server looks up each offered row, even if only a few large rows fit. So the next offer shrinks too.
             rows_ahead = rows_max.min(2 * taken);
             for batch in batches {
                 self.pause_until(self.next_window)?;
@@ -274,7 +274,7 @@ impl ReplayRun<'_> {
         Ok(true)
     }
 
-    /// Returns the limit in events per second.
+    /// Returns how many events the replay may send in a second. A dry run has no limit.
     fn rate(&self) -> f64 {
         self.replay.rate.filter(|_| !self.replay.dry_run).unwrap_or(f64::INFINITY)
     }

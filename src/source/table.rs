@@ -71,7 +71,8 @@ fn tables_with(
 }
 
 /// Returns for each table whether it certainly has no pending row. Under row security that is never certain.
-/// The questions are not prepared, because a plan that was made for an empty table would scan a full one.
+/// The statement `has_pending` is not prepared, because a plan that was made for an empty table would go on
+/// scanning it once it has grown.
 pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
     for tables in tables.chunks(TABLES_PER_QUERY) {

@@ -125,7 +125,8 @@ pub(super) fn run_at_once(
 fn begin(pooled: &PooledSession, access: Access) -> String {
     let (access_mode, planning) = match access {
         Access::Scan => ("read only", None),
-        // A command prepares nothing. Without this setting, its question shares a transaction with those that scan.
+        // Only a direct session of a relay prepares statements, so no other session gets this setting. A command
+        // can then read the catalog and scan the table in one transaction, which saves round trips.
         Access::Catalog => ("read only", pooled.is_direct.then_some(session::GENERIC_PLAN)),
         Access::Read => ("read only", Some(source::BY_CTID)),
         Access::Write => ("", Some(source::BY_CTID)),
