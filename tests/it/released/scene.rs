@@ -113,7 +113,8 @@ impl Scene<'_> {
         let findings = check["findings"].as_array().unwrap().iter();
         let errors: Vec<&Value> =
             findings.filter(|it| it["state"] == "error").map(|it| &it["item"]).collect();
-        let sql = "select prosrc not like '%advisory%' from pg_proc where proname = 'outbox_append'";
+        let sql = "select prosrc not like '%advisory%' and to_regproc('outbox_order_at_commit') is null
+            from pg_proc where proname = 'outbox_append'";
         let needs_init: bool = self.world.client.query_one(sql, &[]).unwrap().get(0);
         assert_eq!(errors, if needs_init { &["order", "route"][..] } else { &["route"] }, "{check:#}");
 

@@ -28,8 +28,9 @@ fn restored(table: &str) -> World {
     world
 }
 
-pub fn last_format() -> World {
-    restored(TABLES.last().unwrap())
+/// Returns the table of the fourth format, whose append function locks an event's key, and which has no trigger.
+pub fn locking_format() -> World {
+    restored(TABLES[3])
 }
 
 /// Returns true if the append function locks an event's key.
@@ -80,7 +81,7 @@ fn the_function_of_each_format_is_updated_with_the_trigger_and_keeps_its_owner_g
 #[test]
 fn a_function_that_a_migration_tool_has_only_reformatted_is_upgraded() {
     for upgrade in [COMMAND, PRINTED] {
-        let mut world = last_format();
+        let mut world = locking_format();
         let original = definition(&mut world.client);
         let lines = original.lines().map(str::trim).filter(|line| !line.starts_with("--"));
         world.sql(&Vec::from_iter(lines).join("\r\n\t"));
@@ -91,7 +92,7 @@ fn a_function_that_a_migration_tool_has_only_reformatted_is_upgraded() {
 
 #[test]
 fn an_edited_function_that_locks_stays_with_a_warning_until_it_is_dropped() {
-    let mut world = last_format();
+    let mut world = locking_format();
     add_tenant_header(&mut world);
     let edited = definition(&mut world.client);
     let refusal = PRINTED(&mut world).unwrap_err();
@@ -107,7 +108,7 @@ fn an_edited_function_that_locks_stays_with_a_warning_until_it_is_dropped() {
 
 #[test]
 fn the_printed_sql_installs_the_trigger_beside_a_payload_that_is_not_text() {
-    let mut world = last_format();
+    let mut world = locking_format();
     world.sql("alter table event_outbox alter payload type jsonb using payload::jsonb");
     PRINTED(&mut world).unwrap();
     assert!(has_trigger(&mut world));
@@ -147,13 +148,13 @@ fn an_application_starts_beside_any_function_with_any_role_and_replaces_only_a_r
             if is_edited {
                 add_tenant_header(&mut world);
             }
-            let before = definition(&mut world.client);
+            let before = (definition(&mut world.client), has_trigger(&mut world));
             let reader = format!("{}?options=-crole%3Dpg_read_all_data", world.database.url);
             init_with(&Settings::builder(&reader, "amqp://h").build().unwrap()).unwrap();
-            assert!(definition(&mut world.client) == before && !has_trigger(&mut world));
+            assert!((definition(&mut world.client), has_trigger(&mut world)) == before);
 
             init_with(&world.settings()).unwrap();
-            assert_eq!(definition(&mut world.client) == before, is_edited);
+            assert_eq!(definition(&mut world.client) == before.0, is_edited);
             assert!(has_trigger(&mut world));
             world.sql("select outbox_lock_keys('{k}')");
         }
@@ -162,7 +163,7 @@ fn an_application_starts_beside_any_function_with_any_role_and_replaces_only_a_r
 
 #[test]
 fn a_role_that_owns_the_function_but_not_the_table_does_not_take_the_lock_away() {
-    let mut world = last_format();
+    let mut world = locking_format();
     let role = world.create_role("all");
     let name = &role.name;
     world.sql(&format!(
@@ -174,7 +175,7 @@ fn a_role_that_owns_the_function_but_not_the_table_does_not_take_the_lock_away()
 
 #[test]
 fn the_command_fails_for_a_role_that_cannot_upgrade_the_function() {
-    let world = last_format();
+    let world = locking_format();
     let reader = format!("{}?options=-crole%3Dpg_read_all_data", world.database.url);
     let tried = outboxd_on(&reader, &["init"]);
     assert!(tried.code == Some(77) && tried.stderr.contains("the role that owns the table"), "{tried:?}");

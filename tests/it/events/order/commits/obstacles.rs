@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{append, own_table, plain_race, race, shop};
-use crate::events::append::upgrade::{COMMAND, PRINTED, has_trigger, last_format, locks};
+use crate::events::append::upgrade::{COMMAND, PRINTED, has_trigger, locking_format, locks};
 use crate::table::partitioned::layout;
 use crate::table::shapes::{complaints, init};
 use crate::world::World;
@@ -156,7 +156,7 @@ fn an_owner_that_may_not_use_the_schema_loses_no_transaction() {
 #[test]
 fn the_lock_stays_beside_an_obstacle_only_while_events_have_keys() {
     for upgrade in [COMMAND, PRINTED] {
-        let mut world = last_format();
+        let mut world = locking_format();
         world.sql(FOREIGN_KEY);
         world.sql(&(append("a", "k") + super::PUBLISH));
         let refusal = upgrade(&mut world).unwrap_err();
@@ -253,7 +253,7 @@ mod slow {
     #[test]
     fn forced_row_security_keeps_the_lock_although_it_hides_the_keys_from_the_owner() {
         for upgrade in [COMMAND, PRINTED] {
-            let mut world = last_format();
+            let mut world = locking_format();
             let owner = world.create_role("select");
             let name = &owner.name;
             world.sql(&format!(
