@@ -15,8 +15,9 @@
 -- $waited_s int4: how long this relay has stood by, or null if it should not announce that
 --
 -- Locks: a shared advisory lock for each announced value, without waiting, until the session ends. Every role can read
--- the locks in pg_locks. The first key is a hash of the table and of the value's place. The second key is this:
---   1 to 6  the hash of a fact. Other versions of outboxd read these places too, and announce no others
+-- the locks in pg_locks. The first key is a hash of the table and of the value's place. The last release of outboxd reads the
+-- same places. The second key is this:
+--   1 to 6  the hash of a fact. Stage 1 announces no sixth fact
 --   7       the poll interval, in seconds
 --   8       the time since which the relay has worked, in seconds since 1970 by the server's clock
 --   9       the time since which it has stood by. A relay that stands by announces nothing else, and so blocks nobody
@@ -41,7 +42,7 @@ with session as materialized (
 ), others as materialized (
     select
         pid,
-        count(distinct place) filter (where place <= 5) = 5 as is_working,
+        count(distinct place) filter (where place not in (6, 9)) = 7 as is_working,
         -- Bits 0 to 4 say which of the first five facts are equal. Bit 5 says that there is a sixth, and bit 6 that it differs.
         bit_or(case
             when place <= 6 and objid = value::oid then 1 << (place - 1)

@@ -80,8 +80,8 @@ pub(crate) struct Obstacle {
     /// The clause that names the other relay, and says how it differs.
     pub(crate) text: String,
     pub(crate) remedy: Remedy,
-    /// The longest poll interval among all such relays, or `None` if none of them announces one.
-    pub(crate) interval: Option<Duration>,
+    /// The longest poll interval among all such relays.
+    pub(crate) interval: Duration,
 }
 
 impl Obstacle {
@@ -168,7 +168,7 @@ pub(crate) fn obstacle(connected_to: &ConnectedNode, peers: &Peers) -> Option<Ob
         is_certain,
         remedy: if is_certain { ONE_BROKER.into() } else { name_the_cluster() },
         text: format!("another relay on this table (database {}) {does}", peer.session),
-        interval: differing().filter_map(|(_, peer)| peer.interval).max(),
+        interval: differing().map(|(_, peer)| peer.interval).max()?,
     })
 }
 
@@ -187,7 +187,7 @@ pub(crate) fn relay_with_routes(peers: &Peers) -> Option<Obstacle> {
             "a working relay on this table (database {session}) has routes, and these settings have none"
         ),
         remedy: Remedy::from(GIVE_ROUTES).then("if you have removed all routes, stop that relay"),
-        interval: with_routes().filter_map(|peer| peer.interval).max(),
+        interval: with_routes().map(|peer| peer.interval).max()?,
     })
 }
 
@@ -281,13 +281,8 @@ pub(crate) fn alerts(
 }
 
 fn lasting_routes(working: &[Peer], late_after: Duration) -> Option<Finding> {
-    // An older relay does not say how long it has worked, so the other relay's time decides.
-    let lasting = || {
-        working
-            .iter()
-            .filter(|peer| peer.routes.is_some() && peer.worked.is_none_or(|worked| worked > late_after))
-    };
-    let one = lasting().find(|peer| peer.worked.is_some())?;
+    let lasting = || working.iter().filter(|peer| peer.routes.is_some() && peer.worked > late_after);
+    let one = lasting().next()?;
     let other = lasting().find(|peer| peer.routes != one.routes)?;
     let text = format!(
         "two relays on this table (database {}, and {}) have had different routes for over {}, and each relay \
@@ -343,20 +338,20 @@ mod tests {
     fn verdict(ours: &ConnectedNode, theirs: &[String]) -> Option<bool> {
         let same = facts(ours, "we", Some("routes")).into_iter().zip(theirs).map(|(a, b)| a == *b);
         let likeness = Likeness(same.enumerate().map(|(bit, same)| i32::from(same) << bit).sum());
-        let peers = Peers { working: vec![Peer { likeness, ..peer(None, None) }], ..Peers::default() };
+        let peers = Peers { working: vec![Peer { likeness, ..peer(None, 0) }], ..Peers::default() };
         let found = obstacle(ours, &peers);
         assert_eq!(obstacles(ours).contains(&likeness), found.is_some());
         found.map(|obstacle| obstacle.is_certain)
     }
 
-    fn peer(routes: Option<i64>, worked_s: Option<u64>) -> Peer {
-        let worked = worked_s.map(Duration::from_secs);
+    fn peer(routes: Option<i64>, worked_s: u64) -> Peer {
+        let worked = Duration::from_secs(worked_s);
         Peer {
             session: String::new(),
             likeness: Likeness(0),
             same_routes: None,
             routes,
-            interval: None,
+            interval: Duration::ZERO,
             worked,
         }
     }
@@ -364,14 +359,11 @@ mod tests {
     #[test]
     fn different_routes_raise_an_alert_once_both_relays_have_worked_for_the_time() {
         for (relays, expected) in [
-            (&[(Some(1), Some(61)), (Some(2), Some(61))][..], true),
-            (&[(Some(1), Some(61)), (Some(2), Some(60))], false),
-            (&[(Some(1), Some(61)), (Some(1), Some(61))], false),
-            (&[(Some(1), Some(61)), (None, Some(61))], false),
-            (&[(Some(1), None), (Some(2), Some(61))], true),
-            (&[(Some(1), None), (Some(2), Some(60))], false),
-            (&[(Some(1), None), (Some(2), None)], false),
-            (&[(Some(2), Some(5)), (Some(1), Some(61)), (Some(2), Some(61))], true),
+            (&[(Some(1), 61), (Some(2), 61)][..], true),
+            (&[(Some(1), 61), (Some(2), 60)], false),
+            (&[(Some(1), 61), (Some(1), 61)], false),
+            (&[(Some(1), 61), (None, 61)], false),
+            (&[(Some(2), 5), (Some(1), 61), (Some(2), 61)], true),
         ] {
             let working = Vec::from_iter(relays.iter().map(|&(routes, worked_s)| peer(routes, worked_s)));
             assert_eq!(lasting_routes(&working, Duration::from_secs(60)).is_some(), expected, "{relays:?}");

@@ -38,11 +38,11 @@ const IN_DOUBT: &str = "possibly delivered; ";
 /// The prefix of `last_error` if a value of the row is damaged or cannot be converted.
 pub(crate) const UNREADABLE: &str = "its row cannot be read";
 
-/// The words by which every version of the relay recognises a confirm that took too long, if they follow a colon.
+/// The words by which a stored text shows a confirm that took too long, if they follow a colon.
 const TIMED_OUT: &str = "no confirm ";
 
-/// The end of the stored text for [`MissingConfirm::WorkersStuck`]. Older relays write these words without
-/// [`TIMED_OUT`].
+/// The end of the stored text for [`MissingConfirm::WorkersStuck`]. Early releases have stored these words
+/// without [`TIMED_OUT`].
 const STUCK: &str = "its workers are stuck";
 
 /// The words by which a stored text shows that the broker had a memory or disk alarm.
@@ -408,11 +408,6 @@ mod tests {
             assert_eq!(timed_out(stored), is_timeout, "{text}");
             assert_eq!(missing_confirm.is_timeout(), is_timeout, "{text}");
             assert_eq!(missing_confirm.is_alarm(), met_alarm(stored), "{text}");
-            assert_eq!(
-                text.contains(": no confirm "),
-                is_timeout,
-                "older relays look for these words: {text}"
-            );
             assert_eq!(unconfirmed_in_a_row(stored), 2, "{text}");
             // The text of an alarm names no reason, and `Reason::of` takes that for a missing confirm.
             if !matches!(missing_confirm, MissingConfirm::Alarm(_)) {

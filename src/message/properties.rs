@@ -1,8 +1,7 @@
 //! Defines a message's AMQP properties, and the reserved headers that set some of them. This file does no I/O.
 //!
 //! The reserved headers stay among a [`Message`]'s headers until it is published, and count as headers towards the
-//! frame's size. A property is always shorter than its header, so this count is safe. A message that fits here also
-//! fits on an older relay, which sends the reserved headers as ordinary headers.
+//! frame's size. A property is always shorter than its header, so this count is safe.
 //!
 //! A reserved name must match exactly, in lower case. Any other name, such as `priority`, is an ordinary header. A
 //! reserved header whose value is null sets no property.

@@ -8,7 +8,6 @@
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::config::Settings;
 use crate::diagnosis::split::{self, Obstacle};
 use crate::error::{Error, Result};
 use crate::outbox::inspect::{Announcement, Conditions, Likeness, Peers};
@@ -45,8 +44,7 @@ pub(super) struct Waiting {
 
 impl Waiting {
     fn is_over(&self) -> bool {
-        let interval = self.obstacle.interval.unwrap_or_else(|| Settings::defaults().interval);
-        self.clear_since.is_some_and(|since| clock::since(since) > interval + GONE_MARGIN)
+        self.clear_since.is_some_and(|since| clock::since(since) > self.obstacle.interval + GONE_MARGIN)
     }
 }
 
@@ -184,8 +182,8 @@ mod tests {
     use super::*;
     use crate::testing::simulated::set_clock;
 
-    fn obstacle(interval_s: Option<u64>) -> Option<Obstacle> {
-        let interval = interval_s.map(Duration::from_secs);
+    fn obstacle(interval_s: u64) -> Option<Obstacle> {
+        let interval = Duration::from_secs(interval_s);
         Some(Obstacle { is_certain: false, text: String::new(), remedy: "".into(), interval })
     }
 
@@ -197,7 +195,7 @@ mod tests {
     #[test]
     fn a_relay_waits_until_the_next_poll_of_an_invisible_relay_is_overdue() {
         set_clock(Some(Instant::now()));
-        for (interval_s, wait_s) in [(Some(1), 16), (Some(900), 915), (None, 45)] {
+        for (interval_s, wait_s) in [(1, 16), (900, 915)] {
             let mut admission = Admission::Newcomer;
             admission.keep_waiting(obstacle(interval_s));
             assert!(!is_over_after(&admission, 1000), "no look has missed the other relay yet");
@@ -211,7 +209,7 @@ mod tests {
     #[test]
     fn the_wait_begins_anew_after_a_sighting_or_an_outage() {
         set_clock(Some(Instant::now()));
-        let sighting = |admission: &mut Admission| admission.keep_waiting(obstacle(Some(1)));
+        let sighting = |admission: &mut Admission| admission.keep_waiting(obstacle(1));
         for interrupt in [sighting, Admission::could_not_look] {
             let mut admission = Admission::Newcomer;
             sighting(&mut admission);

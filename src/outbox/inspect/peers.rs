@@ -96,9 +96,9 @@ pub(crate) struct Peer {
     pub(crate) same_routes: Option<bool>,
     /// A hash of the relay's routes.
     pub(crate) routes: Option<i64>,
-    /// The relay's poll interval. Older relays announce neither this nor the next value.
-    pub(crate) interval: Option<Duration>,
-    pub(crate) worked: Option<Duration>,
+    /// The relay's poll interval.
+    pub(crate) interval: Duration,
+    pub(crate) worked: Duration,
 }
 
 /// A session of a relay that stands by on the same table.
@@ -278,19 +278,18 @@ impl Meeting {
                     likeness: Likeness(row.try_get("likeness")?),
                     same_routes: row.try_get("same_routes")?,
                     routes: row.try_get("routes")?,
-                    interval: duration(&row, "interval_s")?,
-                    worked: duration(&row, "worked_s")?,
+                    interval: duration(row.try_get("interval_s")?),
+                    worked: duration(row.try_get("worked_s")?),
                 });
-            } else if let Some(waited) = duration(&row, "waited_s")? {
-                meeting.peers.standing_by.push(StandBy { session, waited });
+            } else if let Some(waited_s) = row.try_get("waited_s")? {
+                meeting.peers.standing_by.push(StandBy { session, waited: duration(waited_s) });
             }
         }
         Ok(meeting)
     }
 }
 
-/// Reads a number of seconds. A negative number counts as zero, because the server's clock may have been set back.
-fn duration(row: &Row, column: &str) -> QueryResult<Option<Duration>> {
-    let seconds: Option<i64> = row.try_get(column)?;
-    Ok(seconds.map(|seconds| Duration::from_secs(seconds.try_into().unwrap_or(0))))
+/// A negative number of seconds counts as zero, because the server's clock may have been set back.
+fn duration(seconds: i64) -> Duration {
+    Duration::from_secs(seconds.try_into().unwrap_or(0))
 }

@@ -62,8 +62,8 @@ fn peer(own: &Announcement, other: &Announcement) -> Peer {
         _ => 0,
     };
     let likeness = Likeness(other.facts.iter().enumerate().map(bits).sum());
-    let interval = Some(other.interval);
-    Peer { session: String::new(), likeness, same_routes: None, routes: None, interval, worked: None }
+    let (interval, worked) = (other.interval, Duration::ZERO);
+    Peer { session: String::new(), likeness, same_routes: None, routes: None, interval, worked }
 }
 
 impl Wire<'_> {

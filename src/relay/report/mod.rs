@@ -427,8 +427,8 @@ mod tests {
             likeness: Likeness(0),
             same_routes: Some(false),
             routes: None,
-            interval: None,
-            worked: None,
+            interval: Duration::ZERO,
+            worked: Duration::ZERO,
         };
         Peers { working: vec![peer], ..Peers::default() }
     }

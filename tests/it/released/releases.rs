@@ -15,8 +15,13 @@ pub struct Release {
 pub const LAST_RELEASE: Release = Release { commit: "7d99c8d6", version: "0.3.0" };
 
 /// The stored table of each format, the oldest first.
-pub const TABLES: [&str; 5] =
-    ["tables/table-v1.sql", "tables/table-v2.sql", "tables/table-v3.sql", "tables/table-v4.sql", "tables/table-v5.sql"];
+pub const TABLES: [&str; 5] = [
+    "tables/table-v1.sql",
+    "tables/table-v2.sql",
+    "tables/table-v3.sql",
+    "tables/table-v4.sql",
+    "tables/table-v5.sql",
+];
 
 /// The stored files with the texts that releases have written to `last_error`.
 pub const LAST_ERRORS: [&str; 3] = ["last-errors/1.json", "last-errors/2.json", "last-errors/3.json"];

@@ -42,17 +42,20 @@ fn with_other_vhost() -> (World, String) {
     (World::with_broker(&rabbit().url()), rabbit().url().replace("%2F", &vhost))
 }
 
-/// Returns the statement with which a session plays a relay whose broker has no name, and is on another host. The facts
-/// have the form in which release 0.1.20 announces them. Stage 1 announces only the first five.
+/// Returns the statement with which a session plays a relay whose broker has no name, and is on another host. The values
+/// have the form in which the last release announces them. Stage 1 announces only the first five facts.
 fn announcement(world: &World, facts: usize) -> String {
     let url = url::Url::parse(&world.amqp_url).unwrap();
     let vhost = url.path().strip_prefix('/').unwrap_or("/").replace("%2F", "/").replace("%2f", "/");
     format!(
-        r#"select pg_advisory_lock_shared(
-               hashtext('outboxd relay ' || 'event_outbox'::regclass::oid || ' ' || place), hashtext(fact))
-           from unnest(array['id', '{vhost}', 'rabbit@far', 'false', 'far:5672', '[["*","","{{event_type}}",null]]'])
-               with ordinality as given (fact, place)
-           where place <= {facts}"#
+        r#"select pg_advisory_lock_shared(hashtext('outboxd relay ' || 'event_outbox'::regclass::oid || ' ' || place), value)
+           from (
+               select place, hashtext(fact) as value
+               from unnest(array['id', '{vhost}', 'rabbit@far', 'false', 'far:5672', '[["*","","{{event_type}}",null]]'])
+                   with ordinality as given (fact, place)
+               where place <= {facts}
+               union all values (7, 30), (8, extract(epoch from now())::int8::oid::int4)
+           ) as announced"#
     )
 }
 
@@ -282,7 +285,7 @@ fn in_doubt_no_relay_waits_for_stage_1_and_stage_1_yields() {
     wait_until("stage 1 yields", DEADLINE, || {
         matches!(publish(&mut world), Answer::Left(why) if why.contains("another relay")).then_some(())
     });
-    wait_until("only the other relay is announced", DEADLINE, || (locks(&mut world) == 6).then_some(()));
+    wait_until("only the other relay is announced", DEADLINE, || (locks(&mut world) == 8).then_some(()));
 }
 
 #[test]
@@ -307,7 +310,7 @@ fn a_relay_leaves_no_advisory_lock_in_the_sessions_of_a_pooler() {
     play_doubtful_relay(&mut world);
     world.database.url = pooler.url(&world.database.name);
     world.once(&[], 78);
-    assert_eq!(locks(&mut world), 6);
+    assert_eq!(locks(&mut world), 8);
 }
 
 #[test]
