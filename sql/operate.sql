@@ -179,6 +179,7 @@ with outboxd_free as materialized (
     where {changed_rows status::text = any($statuses)}
         and {retryable}
         and not {is_erased}
+        and not ($reads_last_error and {stays_cancelled})
     for no key update skip locked
 ),
 outboxd_spread as materialized (
@@ -287,6 +288,16 @@ case
         or starts_with(last_error collate "C", left($resent, {last_error_max}))
 end
 
+-- part: stays_cancelled
+-- True if the application has cancelled a row, and the operator has not named it. Never null.
+-- $is_by_id bool
+-- $cancelled text: the beginning of such a row's last_error
+case
+    when $is_by_id or last_error is null then false
+    when status::text in ('SKIPPED', 'EXPIRED') then starts_with(last_error collate "C", left($cancelled, {last_error_max}))
+    else false
+end
+
 -- part: retryable_or_scheduled
 -- True if a retry changes a row, or reports why it does not.
 ({retryable} or available_at > statement_timestamp())
@@ -295,6 +306,7 @@ end
 -- Yields why a retry leaves a row that meets `retryable_or_scheduled`.
 -- $keeps_deadline bool
 case
+    when {stays_cancelled} then 'cancelled'
     when is_erased then 'erased'
     when not {retryable} then 'scheduled'
     when $keeps_deadline and {is_overdue} then 'overdue'

@@ -24,6 +24,9 @@ pub(crate) const RESENT: &str = "re-sent by hand";
 /// The prefix of `last_error` after an operator has skipped the event without giving a reason.
 pub(crate) const SKIPPED: &str = "skipped by hand";
 
+/// The prefix of `last_error` after the application has cancelled the event. `sql/schema/0024_cancel.sql` writes it.
+pub(crate) const CANCELLED: &str = "cancelled by the application";
+
 /// All prefixes which mean that a queue may already have the message. SQL statements take this list to recognise such
 /// rows.
 pub(crate) const IN_DOUBT_MARKS: [&str; 4] = [UNCONFIRMED, RESENT, NACKED, IN_DOUBT];

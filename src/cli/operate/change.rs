@@ -20,7 +20,7 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::error::remedy::Remedy;
 use crate::outbox::operate::{ShouldContinue, erased_among, warn_of_hidden_rows};
-use crate::outbox::{Listed, Outbox, Reference, Status};
+use crate::outbox::{Changes, Listed, Outbox, Reference, Status};
 use crate::shell;
 
 /// A command spends about this long at most on counting its events, to get a total for the progress line.
@@ -95,7 +95,8 @@ pub(super) fn perform<'a>(
         _ => BTreeSet::new(),
     };
 
-    let has_no_match = performed.changes.matched + performed.changes.scheduled == 0;
+    let Changes { matched, scheduled, cancelled, .. } = performed.changes;
+    let has_no_match = matched + scheduled + cancelled == 0;
     let is_filtered_out = has_no_match && !filter.is_empty() && filter.events.is_empty();
     let hints = if has_no_match { no_match::hints(&filter) } else { Vec::new() };
     let table = outbox.table().clone();

@@ -21,7 +21,8 @@ use crate::text;
 const ABOUT_SKIPPED: &str = "\
     To retry a skipped event, give its id or --status skipped. An event that is scheduled for later\n\
     keeps its time. Any other is sent as a possible duplicate, and arrives out of order if later\n\
-    events of its key were published meanwhile.";
+    events of its key were published meanwhile. An event that the application has cancelled is\n\
+    retried only by its id.";
 
 const ABOUT_PUBLISHED: &str = "\
     With --status published, give the events' ids, or both --since and --until. If you give no\n\
@@ -79,7 +80,7 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
     let retry = Retry { filter: filter.clone(), deadline, rate, limit: filter::limit(matches), dry_run };
     let retried = change::perform(outbox, "retry", matches, Operation::Retry(retry))?;
     let changes = &retried.performed.changes;
-    let Changes { erased, scheduled, due_too_late, .. } = changes;
+    let Changes { erased, scheduled, cancelled, due_too_late, .. } = changes;
     let _warning = print::Last::new(|| {
         if *due_too_late > 0 {
             warn_of_deadlines(*due_too_late, dry_run);
@@ -90,6 +91,10 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
     if *scheduled > 0 {
         let left = report::left(report::events(*scheduled));
         sentences.push(left.text(format_args!("already scheduled by an earlier retry; {DUE_NOW}")));
+    }
+    if *cancelled > 0 {
+        let left = report::left(report::events(*cancelled));
+        sentences.push(left.text("cancelled by the application; such an event is retried only by its id"));
     }
     if *erased > 0 {
         sentences.push(report::left(report::events(*erased)).text(report::ERASED));
@@ -122,7 +127,7 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
         Status::Expired => Some("add --status expired, with --expires-in TIME or --no-deadline"),
         _ => None,
     };
-    let fields = json!({ "last_due_in_seconds": last_due, "scheduled": scheduled, "erased": erased });
+    let fields = json!({ "last_due_in_seconds": last_due, "scheduled": scheduled, "erased": erased, "cancelled": cancelled });
     let exit = retried.report(why_left, sentences, fields);
     if let Some(retention) = retried.performed.exceeded_retention {
         print::error(format_args!(

@@ -34,7 +34,8 @@ pub enum Deadline {
 pub struct Retry {
     /// Selects the events to retry. A filter without a status selects DEAD events, and FAILED events that are backing
     /// off. A SKIPPED event, or a FAILED event that is already due, must be selected by id or by status. An EXPIRED or
-    /// PUBLISHED event must be selected by status. The status WAITING is ignored.
+    /// PUBLISHED event must be selected by status. An event that the application has cancelled is retried only if
+    /// the filter has its id. The status WAITING is ignored.
     pub filter: Filter,
     /// The change to make to each event's deadline.
     pub deadline: Deadline,
@@ -103,6 +104,9 @@ pub struct Changes {
     /// another row with the same id. A retry also counts the events whose [secret](crate::NewEvent::secret) payload has
     /// been erased, and so does its dry run.
     pub kept: u64,
+    /// The number of events that a retry has left, because the application has [cancelled](crate::cancel) them. They do
+    /// not count as matched, and are no failure.
+    pub cancelled: u64,
     /// The first ten events that the command tried to change, in their state before the change. A dry run lists the
     /// events that it would try.
     pub examples: Vec<Listed>,

@@ -102,7 +102,8 @@ impl Edit<'_> {
         if let Some(mut rest) = self.rest.filter(|_| scope.looks_past_limit) {
             rest.left = 1;
             while let Some(matches) = rest.next_matches(self.outbox)? {
-                if matches.iter().any(|found| found.note != Some(Note::Scheduled)) {
+                if matches.iter().any(|found| !matches!(found.note, Some(Note::Scheduled | Note::Cancelled)))
+                {
                     self.changes.is_cut_short = true;
                     break;
                 }

@@ -9,7 +9,7 @@ use super::list::Listed;
 use super::query::Query;
 use super::walk::{FilterCursor, Note, Selection, ids_with};
 use crate::error::Result;
-use crate::event::last_error::{IN_DOUBT_MARKS, RESENT, RETRIED, was_retried};
+use crate::event::last_error::{CANCELLED, IN_DOUBT_MARKS, RESENT, RETRIED, was_retried};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, seconds, values};
 
@@ -62,6 +62,8 @@ pub(crate) fn retry(
         edit.changes.kept += erased.len() as u64;
         edit.changes.erased += erased.len() as u64;
         edit.changes.add_unchanged(&erased);
+
+        edit.changes.cancelled += ids_with(Some(Note::Cancelled), matches).len() as u64;
 
         let scheduled = ids_with(Some(Note::Scheduled), matches);
         edit.changes.scheduled += scheduled.len() as u64;
@@ -129,6 +131,8 @@ fn selection(retry: &Retry, scope: ChangeScope) -> Option<Selection> {
         own: values![
             also_due = is_by_id || retry.filter.statuses.contains(&Status::Failed),
             also_scheduled = is_by_id && retry.rate.is_none(),
+            is_by_id,
+            cancelled = CANCELLED,
             retried = RETRIED,
             resent = RESENT,
             in_doubt = IN_DOUBT_MARKS.to_vec(),

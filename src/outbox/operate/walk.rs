@@ -57,6 +57,8 @@ pub(super) enum Note {
     Scheduled,
     /// A retry leaves the row, because its secret payload has been erased.
     Erased,
+    /// A retry leaves the row, because the application has cancelled it.
+    Cancelled,
     /// A skip leaves the row to its second pass, because the later events of its ordering key wait for it.
     Ordered,
 }
@@ -67,6 +69,7 @@ impl Match {
             Some("overdue") => Some(Note::Overdue),
             Some("scheduled") => Some(Note::Scheduled),
             Some("erased") => Some(Note::Erased),
+            Some("cancelled") => Some(Note::Cancelled),
             Some("ordered") => Some(Note::Ordered),
             _ => None,
         };
@@ -76,7 +79,7 @@ impl Match {
     /// Returns true if the command only reports this row. Such a row does not count towards the limit, or the same rows
     /// would use up the limit of every run.
     pub(super) fn is_left(&self) -> bool {
-        matches!(self.note, Some(Note::Overdue | Note::Scheduled | Note::Erased))
+        matches!(self.note, Some(Note::Overdue | Note::Scheduled | Note::Erased | Note::Cancelled))
     }
 }
 

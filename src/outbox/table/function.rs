@@ -109,7 +109,7 @@ impl Function {
             Self::AppendOrdered => schema!("0012_append_ordered"),
             Self::Append | Self::AppendBytes => schema!("0021_append"),
             Self::Order => schema!("0022_order_at_commit"),
-            Self::Cancel => schema!("0023_cancel"),
+            Self::Cancel => schema!("0024_cancel"),
         }
     }
 

@@ -3,7 +3,8 @@
 use std::thread;
 
 use outboxd::error::Kind;
-use outboxd::{NewEvent, append, cancel};
+use outboxd::outbox::{Deadline, Filter, Retry, Status};
+use outboxd::{NewEvent, Outbox, append, cancel};
 use postgres::error::SqlState;
 use postgres::{Client, NoTls};
 
@@ -54,7 +55,7 @@ fn the_result_says_whether_the_event_will_stay_unsent_also_when_the_call_is_repe
 }
 
 #[test]
-fn a_cancel_leaves_each_kind_of_row_as_a_skip_does() {
+fn a_cancel_leaves_each_kind_of_row_as_a_skip_does_apart_from_its_mark() {
     let (past, future) = ("'2020-01-01'", "'2100-01-01'");
     let shapes = [
         "'WAITING', 0, null, null, null".to_owned(),
@@ -72,8 +73,9 @@ fn a_cancel_leaves_each_kind_of_row_as_a_skip_does() {
             "case when {column} between now() - interval '1 hour' and now() then 'now' else {column}::text end"
         )
     };
+    let old_error = "left(split_part(last_error, '; was: ', 2), 20)";
     let columns =
-        format!("status, fail_count, last_error, {}, {}", is_now("available_at"), is_now("last_retried_at"));
+        format!("status, fail_count, {}, {}, {old_error}", is_now("available_at"), is_now("last_retried_at"));
     for kind in ["text", "varchar(64)"] {
         let [skipped, cancelled] = [true, false].map(|is_by_command| {
             let mut world = World::new();
@@ -95,6 +97,71 @@ fn a_cancel_leaves_each_kind_of_row_as_a_skip_does() {
         });
         assert_eq!(cancelled, skipped);
     }
+}
+
+#[test]
+fn a_retry_leaves_a_cancelled_event_unless_it_names_its_id() {
+    let short_column = "alter table event_outbox alter last_error type varchar(20)";
+    for (table, change) in [("", ""), (layout(), ""), ("", short_column)] {
+        let mut world = with_table(table);
+        world.sql(change);
+        let queue = world.queue();
+        world.sql(&format!(
+            "insert into event_outbox (event_id, event_type, payload, status, expired_at)
+             select status || ' ' || fate, '{queue}', '{{}}', status, '2020-01-01'
+             from unnest(array['DEAD', 'SKIPPED', 'EXPIRED']) as status, unnest(array['cancelled', 'wanted']) as fate;
+             select outbox_cancel(event_id) from event_outbox where event_id like '%cancelled'"
+        ));
+        let retry = ["retry", "--status", "dead,skipped,expired", "--no-deadline"];
+        let limited = world.outboxd(&[&retry[..], &["--limit", "3"]].concat());
+        assert!(limited.code == Some(0) && limited.stdout.starts_with("retried 3 events"), "{limited:?}");
+        let again = world.outboxd(&retry);
+        assert_eq!(again.code, Some(0), "{again:?}");
+        assert!(again.stdout.contains("left 3 events: cancelled by the application"), "{again:?}");
+
+        assert_eq!(world.outboxd(&["retry", "--no-deadline", "event:DEAD cancelled"]).code, Some(0));
+        world.once(&[], 0);
+        let mut arrived = world.arrivals(&queue);
+        arrived.sort();
+        assert_eq!(arrived, ["DEAD cancelled", "DEAD wanted", "EXPIRED wanted", "SKIPPED wanted"]);
+    }
+}
+
+#[test]
+fn a_cancel_of_a_finished_event_only_adds_its_mark_and_adds_it_once() {
+    let mut world = World::new();
+    for status in ["SKIPPED", "EXPIRED"] {
+        world.insert_with(
+            "t",
+            "{}",
+            "status, available_at, last_error",
+            &format!("'{status}', '2020-01-01', 'why'"),
+        );
+    }
+    let before = rows(&mut world.client, "status, available_at, last_retried_at");
+    world.sql(&"select outbox_cancel(event_id) from event_outbox;".repeat(2));
+    assert_eq!(rows(&mut world.client, "status, available_at, last_retried_at"), before);
+    let marked = serde_json::json!(["cancelled by the application; was: why"]);
+    assert_eq!(rows(&mut world.client, "last_error"), [marked.clone(), marked]);
+}
+
+#[test]
+fn a_retry_leaves_an_event_that_is_cancelled_after_the_retry_has_found_it() {
+    let mut world = World::new();
+    for _ in 0..2 {
+        world.insert_with("t", "{}", "status", "'SKIPPED'");
+    }
+    // A rejected first row makes the retry split its batch, and call back before it takes the second row.
+    world.sql(
+        "create function refuse() returns trigger language plpgsql as 'begin raise exception ''no''; end';
+         create trigger refuse before update on event_outbox for each row when (old.id = 1) execute function refuse()",
+    );
+    let filter = Filter { statuses: vec![Status::Skipped], ..Filter::default() };
+    let retry = Retry { filter, deadline: Deadline::Keep, rate: None, limit: None, dry_run: false };
+    let mut outbox = Outbox::with(&world.settings());
+    let event_id = world.row(2).event_id;
+    outbox.retry(&retry, |_| cancels(&mut world.client, &event_id)).unwrap_err();
+    assert_eq!(world.count("SKIPPED"), 2);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 -- This function marks an event as SKIPPED in the transaction of its caller, as outboxd skip does. It returns true if no
 -- relay will send the event from now on. If a relay is sending the event, the function waits for the outcome.
+-- The event's last_error gets a mark, also if the event is SKIPPED or EXPIRED already, so that outboxd retry leaves it.
 -- It runs as the table's owner, so that its caller needs no UPDATE. Sequential scans are off, because a session keeps
 -- the plans that it has made while the table was empty.
 create or replace function {function}(event_id text) returns boolean
@@ -12,11 +13,13 @@ as $body$
 declare
     outbox constant regclass := $name${table}$name$;
     caller constant name := coalesce(nullif(current_setting('role'), 'none'), session_user);
+    mark constant text := 'cancelled by the application';
     obstacle text;
     is_partitioned boolean;
     usual_path text;
     error_max integer;
     event record;
+    is_marked boolean;
     new_error text;
     is_cancelled boolean;
 begin
@@ -72,8 +75,9 @@ begin
     -- A table without a unique index may have several rows for one event.
     for event in
         select
-            tableoid, ctid, status::text, available_at, last_retried_at,
-            concat('skipped by hand', '; was: ' || last_error) as error,
+            tableoid, ctid, status, available_at, last_retried_at,
+            concat(mark, '; was: ' || last_error) as error,
+            starts_with(concat(last_error) collate "C", left(mark, error_max)) as has_mark,
             status::text = 'WAITING' and available_at > statement_timestamp() and coalesce(fail_count, 0) = 0
                 and (octet_length(last_error) > 0 and last_retried_at between '1971-01-01' and available_at) is not true
                 as awaits_schedule
@@ -81,13 +85,17 @@ begin
         where stored.event_id = event_id::varchar
         for no key update
     loop
-        if event.status in ('WAITING', 'FAILED', 'DEAD') then
+        is_marked := event.status::text in ('SKIPPED', 'EXPIRED') and event.has_mark;
+        if event.status::text in ('WAITING', 'FAILED', 'DEAD') then
+            event.status := 'SKIPPED';
             -- The retention counts from the time of the skip. A retry needs the schedule, so that time must not replace it.
             if event.awaits_schedule then
                 event.last_retried_at := clock_timestamp();
             else
                 event.available_at := clock_timestamp();
             end if;
+        end if;
+        if event.status::text in ('SKIPPED', 'EXPIRED') and not is_marked then
             new_error := left(event.error, error_max);
             -- In a SQL_ASCII database, left() counts bytes, and so may have split a character.
             if new_error <> event.error and getdatabaseencoding() = 'SQL_ASCII' then
@@ -98,12 +106,12 @@ begin
             -- path, and uses no function or operator that another could take the place of.
             perform set_config('search_path', usual_path, true);
             update {table}
-            set status = 'SKIPPED', available_at = event.available_at, last_retried_at = event.last_retried_at, last_error = new_error
+            set status = event.status, available_at = event.available_at, last_retried_at = event.last_retried_at, last_error = new_error
             where tableoid = event.tableoid and ctid = event.ctid
             returning status into event.status;
             set local search_path = pg_catalog, pg_temp;
         end if;
-        is_cancelled := coalesce(is_cancelled, true) and coalesce(rtrim(event.status) in ('SKIPPED', 'EXPIRED'), false);
+        is_cancelled := coalesce(is_cancelled, true) and coalesce(event.status::text in ('SKIPPED', 'EXPIRED'), false);
     end loop;
     return coalesce(is_cancelled, false);
 end
