@@ -106,7 +106,7 @@ hashtextextended(
         case when outbox.created_at is null then outbox.payload::text end
     ) collate "C",
     hashfloat8extended(coalesce(date_part('epoch', outbox.created_at), 0), 0)
-) as identity, bytes, ordering_key::text as key
+) as identity, bytes, (case when ((ordering_key collate "C") > '' and ordering_key is not null) then ordering_key end collate "C")::text as key
 from (
 select id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
 ordering_key, headers, exchange, routing_key, available_at, last_error, (
@@ -163,7 +163,7 @@ where (id between $first_id and $last_id and id not in (select unnest($skipped))
 from (
     select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
 ) as newest
-where ordering_key is not null and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
+where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -174,7 +174,7 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.002985511', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.001962444', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
@@ -184,7 +184,7 @@ where (select set_config('statement_timeout', '5s', true)) is not null;
 with outboxd_span as materialized (
     select id, key, state, state not in ('backing_off', 'scheduled', 'young', 'tried') and not (is_paused and state = 'due') as is_due
     from (
-select id, ordering_key collate "C" as key, case
+select id, (case when ((ordering_key collate "C") > '' and ordering_key is not null) then ordering_key end collate "C") as key, case
     when expired_at is not null and (expired_at between '1971-01-01' and statement_timestamp()) then 'expired'
     when $max_age is not null
         and status = 'WAITING'
@@ -218,7 +218,7 @@ select id, ordering_key collate "C" as key, case
 from (
     select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
 ) as newest
-where ordering_key is not null and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
+where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -274,7 +274,7 @@ select id, id = keys.first or (status <> 'DEAD' and (case
 from (
     select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
 ) as newest
-where ordering_key is not null and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
+where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -337,7 +337,7 @@ hashtextextended(
         case when outbox.created_at is null then outbox.payload::text end
     ) collate "C",
     hashfloat8extended(coalesce(date_part('epoch', outbox.created_at), 0), 0)
-) as identity, bytes, ordering_key::text as key
+) as identity, bytes, (case when ((ordering_key collate "C") > '' and ordering_key is not null) then ordering_key end collate "C")::text as key
 from (
 select id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
 ordering_key, headers, exchange, routing_key, available_at, last_error, (
@@ -394,7 +394,7 @@ where id = any(array(select id from outboxd_wanted)) and status in ('WAITING', '
 from (
     select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
 ) as newest
-where ordering_key is not null and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
+where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -406,7 +406,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.00315593', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.001482366', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,

@@ -7,7 +7,7 @@
 -- $reads_texts bool: if false, every event counts as having no ordering key and no last_error
 -- $in_doubt text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
 id::bigint,
-case when $reads_texts then ordering_key::text end collate "C" as key,
+case when $reads_texts then {real_key}::text end as key,
 status = 'WAITING' as is_waiting,
 case when {due} then coalesce({due_since}, created_at) end as due_at,
 -- The time overstates the wait of an event that was scheduled or retried by hand, which is why a first failure is left

@@ -317,7 +317,7 @@ end::float8 as last_backoff,
 -- stays within the setting batch_bytes. Also sets the statement timeout for writing the claim's outcomes later.
 -- Index and locks: as in the inner statement.
 -- $share int8: in bytes
-select {fetched}, bytes, ordering_key::text as key
+select {fetched}, bytes, {real_key}::text as key
 from (
 {lock}
 ) as outbox, lateral (select bytes <= $share as fits) as share
@@ -354,7 +354,7 @@ from (
     from (
         select id, key
         from (
-            select id, ordering_key collate "C" as key, {due} as is_due
+            select id, {real_key} as key, {due} as is_due
             from {table}
             where status in ('WAITING', 'FAILED')
             order by id desc
@@ -374,7 +374,7 @@ cross join lateral (
     where {of_id candidate.id}
         and status in ('WAITING', 'FAILED')
         and {due}
-        and (ordering_key is null or outbox.id = (select id {head_of outbox.ordering_key}))
+        and (not {has_key} or outbox.id = (select id {head_of outbox.ordering_key}))
     order by outbox.id
     for no key update skip locked
 ) as locked
@@ -473,7 +473,7 @@ with outboxd_listed as (
         select
             id,
             status::text,
-            ordering_key::text collate "C" as ordering_key,
+            {real_key}::text as ordering_key,
             -- An event may be DEAD because its type cannot be read.
             case when status <> 'DEAD' then left(event_type::text, 256) end as event_type,
             {state} in ('backing_off', 'scheduled') as is_later
@@ -525,7 +525,7 @@ select id::bigint from (
 -- Returns the sizes and keys of rows that `lock_ids` has locked.
 -- Index: the partial index on the ids of unfinished rows. Locks: none.
 -- $ids int8[]
-select id::bigint, {size} as bytes, ordering_key::text as key
+select id::bigint, {size} as bytes, {real_key}::text as key
 from {table} as outbox
 where id = any($ids) and status in ('WAITING', 'FAILED')
 order by outbox.id

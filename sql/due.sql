@@ -86,7 +86,7 @@ select ordering_key collate "C"
 from (
     select ordering_key, created_at, expired_at from {table} where status in ('WAITING', 'FAILED') order by id desc limit 1000
 ) as newest
-where ordering_key is not null and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)
+where {has_key} and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)
 
 -- part: keeps_schedule
 -- True if available_at is still the time for which the event was scheduled, and not the end of a back-off. A back-off
@@ -108,7 +108,7 @@ outboxd_candidates as (
     (
         select (ordering_key collate "C") as key, id, 1 as number
         from {table}
-        where ordering_key is not null
+        where {has_key}
             and status in ({holding})
             and (status = 'DEAD' or available_at is not null)
         order by (ordering_key collate "C"), id

@@ -15,7 +15,7 @@ from (select id from {table} where status in ('WAITING', 'FAILED') and id is not
 -- $dead_within float8: in seconds; a DEAD event is old if it was neither written nor given up within this time
 with outboxd_listed as (
     (
-        select id, ordering_key::text collate "C" as key, {state} as state, true as is_recent
+        select id, {real_key}::text as key, {state} as state, true as is_recent
         from {table}
         where status in ('WAITING', 'FAILED') and (id <= $last_id or {loose_ids} and id is null)
         order by id
@@ -23,7 +23,7 @@ with outboxd_listed as (
     union all (
         select
             id,
-            case when status in ({holding}) then ordering_key::text end collate "C",
+            case when status in ({holding}) then {real_key}::text end,
             'dead',
             greatest(created_at, last_retried_at)
                 >= statement_timestamp() - make_interval(secs => $dead_within + {last_retried_at_rounding})

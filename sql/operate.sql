@@ -314,7 +314,7 @@ end
 
 -- part: skip_note
 -- Marks a row for which the later events of its ordering key wait.
-case when ordering_key is not null and status in ({holding}) then 'ordered' end
+case when {has_key} and status in ({holding}) then 'ordered' end
 
 -- part: awaits_schedule
 -- True if a row of `outbox` is scheduled for a time that is still to come. The end of a back-off is no schedule, and neither

@@ -1,5 +1,14 @@
 -- With these statements a claim keeps the events of each key in order.
 
+-- part: has_key
+-- True if a row has an ordering key. An empty key counts as none, because many languages write an unset string that way.
+-- The indexes on key and id can serve this condition. `event::real_key` has the same rule.
+((ordering_key collate "C") > '' and ordering_key is not null)
+
+-- part: real_key
+-- Yields a row's ordering key if the row meets `has_key`, and otherwise null.
+(case when {has_key} then ordering_key end collate "C")
+
 -- part: of_key
 -- True if a row has the given ordering key. indexes.sql says why this is not written with `=`.
 (ordering_key collate "C") between {column} and {column} and ordering_key is not null

@@ -189,12 +189,12 @@ cross join lateral (
 (
     select true
     from {table}
-    where (ordering_key collate "C") > '' and ordering_key is not null and status in ('WAITING', 'FAILED', 'DEAD')
+    where {has_key} and status in ('WAITING', 'FAILED', 'DEAD')
     order by (ordering_key collate "C"), id
     limit 1
 ) is true
 or {reads_newest} and exists (
-    select from (select ordering_key from {table} order by id desc limit 1000) as newest where ordering_key <> ''
+    select from (select ordering_key from {table} order by id desc limit 1000) as newest where {has_key}
 )
 or row_security_active(outbox) and exists (
     select

@@ -55,7 +55,8 @@ case when cardinality($unlistable) = 0 or {row_version} <> all ($unlistable) the
 
 -- part: key_hash
 -- Hashes a row's ordering key, because keys may be long. A collision only makes two keys wait for each other.
-hashtextextended(({ordering_key})::text collate "C", 0)
+-- As in `has_key`, an empty key counts as none.
+hashtextextended(nullif(({ordering_key})::text collate "C", ''), 0)
 
 -- part: source_payload
 -- Converts a row's payload to the type of the outbox's column. If the payload is an oid, its large object is read.
@@ -379,7 +380,7 @@ select coalesce(array_agg(hash), '{}') as hashes, coalesce(sum(events), 0)::int8
 from (
     select hashtextextended(ordering_key::text collate "C", 0) as hash, count(*) as events
     from (select ordering_key from {table} where status in ('WAITING', 'FAILED') order by id desc limit $newest) as newest
-    where ordering_key is not null
+    where {has_key}
     group by 1
     having count(*) >= $busy_min
 ) as busy
@@ -414,7 +415,7 @@ cross join (
 -- Index: the partial indexes on the ids of unfinished rows, and on the ids of FAILED and DEAD rows.
 exists (
     select
-    from (select min(id) as first_id from outboxd_appended where ordering_key <> '') as outboxd_new, lateral (
+    from (select min(id) as first_id from outboxd_appended where {has_key}) as outboxd_new, lateral (
         (select from {table} where status in ('WAITING', 'FAILED') and id > first_id order by id limit 1)
         union all
         (select from {table} where status in ('FAILED', 'DEAD') and id > first_id order by id limit 1)

@@ -50,7 +50,7 @@ end
 -- Lists the values of an unfinished event that `backlog` needs.
 -- $by_key bool: whether to read ordering keys. If false, every event counts as having no key
 id,
-case when $by_key then ordering_key::text end collate "C" as key,
+case when $by_key then {real_key}::text end as key,
 status = 'WAITING' as is_waiting,
 {state} as state,
 {due_since} as due_at,
@@ -196,7 +196,7 @@ outboxd_released as (
             max(released_at) filter (where due_at is null) over (partition by (ordering_key collate "C") order by id)
         ) as due_at
     from outboxd_nearby
-    where ordering_key is not null
+    where {has_key}
         and (due_at is not null or status not in ({holding}) and released_at is not null)
 )
 select greatest({age due_at}, 0) as due_for, id::bigint
@@ -237,7 +237,7 @@ from {table} as outbox
 where status in ('WAITING', 'FAILED')
     and {due}
     and case
-        when ordering_key is null then true
+        when not {has_key} then true
         when (ordering_key::text collate "C") in ({held}) then false
         else id = (select id {head_of outbox.ordering_key})
     end
@@ -255,7 +255,7 @@ limit 1
 -- $depth_max int8: how many waiting events to count at most for each key
 with recursive {candidates},
 outboxd_refused as materialized (
-    select (ordering_key collate "C") as key
+    select {real_key} as key
     from {table}
     where status in ('FAILED', 'DEAD')
     order by id

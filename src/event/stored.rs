@@ -16,7 +16,7 @@ pub struct Event {
     pub event_id: String,
     /// The event's type, such as `order.created`. The type selects the route.
     pub event_type: String,
-    /// The ordering key. Events with the same key are published in `id` order.
+    /// The ordering key. Events with the same key are published in `id` order, unless that key is empty.
     pub ordering_key: Option<String>,
     /// The message's headers.
     pub headers: Headers,
@@ -62,6 +62,11 @@ impl Event {
             last_error: None,
         }
     }
+}
+
+/// Returns the key by which an event is kept in order. An empty key counts as none, as in the SQL part `has_key`.
+pub(crate) fn real_key(ordering_key: Option<&String>) -> Option<&String> {
+    ordering_key.filter(|key| !key.is_empty())
 }
 
 /// An event's headers as they were read from the outbox table.

@@ -12,7 +12,7 @@ use super::{Replay, Replayed, Rows, Stopped};
 use crate::config::OnDead;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
-use crate::event::{Outcome, Reason, Row};
+use crate::event::{Outcome, Reason, Row, real_key};
 use crate::message::SHORT_STRING_MAX;
 use crate::outbox::operate::checkpoint::{Checkpoint, CheckpointStore, RENEWAL};
 use crate::outbox::operate::listed;
@@ -487,7 +487,8 @@ impl ReplayRun<'_> {
                 }
                 ReplayOutcome::HeldBack => replayed.held_back += 1,
                 ReplayOutcome::Refused(why) => {
-                    let key = if config.on_dead == OnDead::Block { event.ordering_key } else { None };
+                    let blocks_key = config.on_dead == OnDead::Block;
+                    let key = if blocks_key { real_key(event.ordering_key.as_ref()).cloned() } else { None };
                     if key.is_some() && checkpoint.held_keys.len() >= HELD_KEYS_MAX {
                         let what = format!(
                             "more than {HELD_KEYS_MAX} ordering keys are blocked by refused events; \

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use super::Replay;
 use crate::config::OnDead;
 use crate::config::Settings;
-use crate::event::Event;
 use crate::event::Row;
+use crate::event::{Event, real_key};
 use crate::message::properties::ORIGIN;
 use crate::message::secret::has_mark;
 use crate::message::{Address, ERASED, FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
@@ -70,7 +70,7 @@ impl ReplayWindow {
         let mut leaving = HashSet::new();
         let mut refused = HashSet::new();
         for (event, outcome) in &mut self.slots {
-            let key = event.ordering_key.as_ref();
+            let key = real_key(event.ordering_key.as_ref());
             if outcome.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
                 let is_held = key.is_some_and(|key| held_keys.contains(key) || refused.contains(key));
                 let is_blocked = is_held && config.on_dead == OnDead::Block;

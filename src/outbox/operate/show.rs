@@ -10,7 +10,7 @@ use super::query::{Fields, Query};
 use super::standing::{Moment, Standing};
 use crate::config::OnDead;
 use crate::error::Result;
-use crate::event::{Event, Headers, Outcome, Payload, Row};
+use crate::event::{Event, Headers, Outcome, Payload, Row, real_key};
 use crate::message::secret::has_mark;
 use crate::message::{ERASED, Message, SECRET};
 use crate::outbox::Outbox;
@@ -111,7 +111,7 @@ impl Shown {
 pub(super) fn show(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
     let Some(mut shown) = find(outbox, show)? else { return Ok(None) };
     let id = shown.listed.id;
-    if shown.standing.awaits_claim() && shown.listed.ordering_key.is_some() {
+    if shown.standing.awaits_claim() && real_key(shown.listed.ordering_key.as_ref()).is_some() {
         if let Some(Shown { listed: Listed { id, status, .. }, standing, .. }) = blocker(outbox, id)? {
             shown.standing = Standing::HeldBack { id, status, because: Box::new(standing) };
         }

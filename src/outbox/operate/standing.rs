@@ -8,6 +8,7 @@ use super::filter::Status;
 use super::list::Listed;
 use crate::config::{OnDead, TableName};
 use crate::error::remedy::Remedy;
+use crate::event::real_key;
 use crate::{shell, text};
 
 /// The reason why an event can or cannot be sent now.
@@ -66,7 +67,7 @@ impl Standing {
     /// Derives the standing from the event's status and from the `state` that the SQL part of that name computes.
     pub(super) fn of(event: &Listed, state: &str, due: Moment, on_dead: OnDead) -> Self {
         let ending = |status, because: &str| Self::Ending { status, because: because.into() };
-        let blocks_key = event.ordering_key.is_some() && on_dead == OnDead::Block;
+        let blocks_key = real_key(event.ordering_key.as_ref()).is_some() && on_dead == OnDead::Block;
         match Status::ALL.into_iter().find(|status| status.name() == event.status) {
             None => Self::Foreign(event.status.clone()),
             Some(Status::Dead) => Self::Dead { id: event.id, blocks_key },

@@ -8,7 +8,7 @@ use crossbeam_channel::{Receiver, Sender};
 
 use crate::clock;
 use crate::config::Settings;
-use crate::event::{Event, Tally};
+use crate::event::{Event, Tally, real_key};
 use crate::outbox::claim::{Batch, ClaimScope, LeftEvent, NotClaimedReason};
 use crate::policy::Settlement;
 
@@ -242,7 +242,7 @@ impl Cursor for Requests {
         }
         for event in &batch.events {
             if let Some(awaited) = self.awaited.get_mut(&event.event_id) {
-                awaited.claimed_key.clone_from(&event.ordering_key);
+                awaited.claimed_key = real_key(event.ordering_key.as_ref()).cloned();
             }
         }
         for event in &batch.left {

@@ -14,7 +14,7 @@ use ulid::Ulid;
 use crate::clock::{self, Throttle};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
-use crate::event::{Identity, Row};
+use crate::event::{Identity, Row, real_key};
 use crate::outbox::claim::{Batch, ExcludedRows, LeftEvent, NotClaimedReason, WriteProbe};
 use crate::outbox::connect::failure::was_canceled;
 use crate::outbox::settle::{LateConfirm, RejectedRow, SettleResult};
@@ -119,14 +119,14 @@ impl PendingWrites {
     pub(super) fn leave_out_sent(&self, batch: &mut Batch, is_in_flight: impl Fn(i64) -> bool) {
         let mut busy_keys = HashSet::new();
         batch.events.retain(|event| {
-            let key = &event.ordering_key;
+            let key = real_key(event.ordering_key.as_ref());
             let reason = match self.confirms.kept.get(&event.id) {
                 Some((confirm, _)) if applies_to(confirm, event) => {
                     NotClaimedReason::Finished("PUBLISHED".into())
                 }
-                None if key.as_ref().is_some_and(|key| busy_keys.contains(key)) || is_in_flight(event.id) => {
-                    busy_keys.extend(key.clone());
-                    NotClaimedReason::Locked(key.clone())
+                None if key.is_some_and(|key| busy_keys.contains(key)) || is_in_flight(event.id) => {
+                    busy_keys.extend(key.cloned());
+                    NotClaimedReason::Locked(key.cloned())
                 }
                 _ => return true,
             };

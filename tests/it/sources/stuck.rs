@@ -23,6 +23,14 @@ fn a_row_that_fails_the_list_of_pending_rows_holds_back_only_its_key() {
     holds_back_its_key(&mut app, "`pending` fails");
 }
 
+#[test]
+fn a_stuck_row_with_an_empty_key_holds_back_no_other() {
+    let mut app = App::new(&[("available_at", "now() + make_interval(secs => extra::int - 1)")]);
+    app.sql(&ROWS.replace("'a',", "'',"));
+    app.once(&[], 75);
+    assert_eq!(app.sorted_bodies(), ["a2", "b1", "c1"]);
+}
+
 /// A trigger with an EXCEPTION clause writes under another transaction id than the relay.
 #[test]
 fn a_row_that_a_subtransaction_makes_pending_again_holds_back_only_its_key() {

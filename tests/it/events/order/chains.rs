@@ -13,7 +13,7 @@ fn unusual_and_similar_ordering_keys_stay_distinct() {
     let long = "é".repeat(512);
     let other = format!("{}e", "é".repeat(511));
     let odd: [&str; 30] = [
-        "", " ", "  ", "NULL", "null", "{}", "{NULL}", "{a,b}", "\"", "\"\"", "'", "''", "\\", "\\\\",
+        "\t", " ", "  ", "NULL", "null", "{}", "{NULL}", "{a,b}", "\"", "\"\"", "'", "''", "\\", "\\\\",
         "\\x41", ",", "a,b", "a", "A", "á", "a\u{301}", "ß", "ss", "ﬁ", "fi", "\u{200b}", "a\nb", "日本",
         &long, &other,
     ];

@@ -203,6 +203,8 @@ fn a_claim_takes_the_events_of_each_key_up_to_the_first_that_is_locked_or_not_du
             states.iter().map(|_| [None, Some("a"), Some("b"), Some("")][dice.below(4)]).collect();
         world.sql("delete from event_outbox");
         let rows = insert_keys(&mut world.client, "t", &keys);
+        // An empty key counts as none.
+        let keys = Vec::from_iter(keys.iter().map(|key| key.filter(|key| !key.is_empty())));
         let locked: Vec<i64> = rows.iter().copied().filter(|_| dice.below(12) == 0).collect();
         for (id, state) in rows.iter().zip(&states) {
             set(&mut world.client, &[*id], STATES[*state].0);

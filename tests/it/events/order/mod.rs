@@ -6,6 +6,7 @@ mod chains;
 mod channel_errors;
 mod claims;
 mod commits;
+mod empty_key;
 mod faults;
 mod heads;
 mod relays;
