@@ -3,7 +3,6 @@
 -- name: events
 -- Appends events in the caller's transaction by calling the table's append function, and returns their event ids. The
 -- order of the arrays is kept. The payloads are text or bytea, depending on the function.
--- Durations are passed in seconds, because a day in an interval is a calendar day, which may have 23 or 25 hours.
 -- Locks: none that make another writer wait.
 -- $event_types text[]: this and all other arrays have one element for each event
 -- $payloads {payload_type}[]

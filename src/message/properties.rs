@@ -125,7 +125,7 @@ pub(super) fn content_type_of(body: &[u8]) -> &'static str {
 }
 
 /// Rejects a payload such as `\x7b7d`, which is what PostgreSQL makes of bytes that are written into a text column. A
-/// content type of text says that the text is meant. `sql/schema/0021_append.sql` has the same rule.
+/// content type of text says that the text is meant. `sql/schema/0025_append.sql` has the same rule.
 pub(crate) fn reject_cast_bytes(payload: &[u8], content_type: Option<&str>) -> Result<(), String> {
     let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_cast = payload.strip_prefix(br"\x").is_some_and(|digits| digits.iter().all(is_digit));
@@ -146,7 +146,7 @@ pub(crate) fn is_json(content_type: &str) -> bool {
     essence.rsplit(['/', '+']).next().is_some_and(|suffix| suffix.eq_ignore_ascii_case("json"))
 }
 
-/// Rejects a reserved header whose value cannot be sent. `sql/schema/0021_append.sql` has the same rules.
+/// Rejects a reserved header whose value cannot be sent. `sql/schema/0025_append.sql` has the same rules.
 pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {
     for (name, value) in headers.iter().filter(|(name, _)| RESERVED.contains(&name.as_str())) {
         let is_priority = |number: f64| number.fract() == 0.0 && (0.0..=255.0).contains(&number);

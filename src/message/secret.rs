@@ -21,7 +21,7 @@ pub(crate) fn is_mark(name: &str, mark: &str) -> bool {
     name.len() == mark.len() && name.replace('_', "-").eq_ignore_ascii_case(mark)
 }
 
-/// Returns whether a header's `name` was probably meant as [`SECRET`], and is not. `sql/schema/0021_append.sql` has the
+/// Returns whether a header's `name` was probably meant as [`SECRET`], and is not. `sql/schema/0025_append.sql` has the
 /// same rule.
 pub(crate) fn is_misspelt_secret(name: &str) -> bool {
     let letters = name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_lowercase(), "");

@@ -107,7 +107,7 @@ impl Function {
             Self::Notify => notify_statements().0,
             Self::LockKeys => schema!("0009_lock_keys"),
             Self::AppendOrdered => schema!("0012_append_ordered"),
-            Self::Append | Self::AppendBytes => schema!("0021_append"),
+            Self::Append | Self::AppendBytes => schema!("0025_append"),
             Self::Order => schema!("0022_order_at_commit"),
             Self::Cancel => schema!("0024_cancel"),
         }

@@ -18,11 +18,23 @@ pub fn schedule(world: &mut World, queue: &str, count: usize, columns: &str, val
 #[test]
 fn the_manuals_event_for_a_clock_time_is_due_at_that_time_in_any_sessions_zone() {
     let mut world = World::new();
-    world.sql("set time zone 'America/New_York'");
-    world.sql(manual::blocks_under(include_str!("../../../../docs/scheduling.md"), "Schedule an event")[0]);
-    world.once(&["--min-age", "0s"], 0);
-    let sql = "select status = 'WAITING' and available_at = '2040-07-02 07:00 UTC' from event_outbox";
-    assert!(world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0));
+    let printed =
+        manual::blocks_under(include_str!("../../../../docs/scheduling.md"), "Schedule an event")[0];
+    // One of the two days is across a change of summer time, whenever the test runs.
+    for (day, due) in [("2040-07-02", "2040-07-02 07:00 UTC"), ("2040-01-02", "2040-01-02 08:00 UTC")] {
+        for zone in ["UTC", "Europe/Berlin"] {
+            let with_deadline = format!("expires_in => timestamptz '{due}' + '1 day' - now(), event_id");
+            let append = printed.replace("2040-07-02", day).replace("event_id", &with_deadline);
+            world.sql(&format!("truncate event_outbox; set time zone '{zone}'; {append}"));
+            let sql = format!(
+                "select round(extract(epoch from available_at - '{due}') / 60)::int,
+                    round(extract(epoch from expired_at - '{due}') / 3600)::int
+                 from event_outbox"
+            );
+            let row = world.client.query_one(&sql, &[]).unwrap();
+            assert_eq!((row.get(0), row.get(1)), (0, 24), "{day} in {zone}");
+        }
+    }
 }
 
 /// Runs `once`, and returns its summary and the share of the table's pages that it read.

@@ -127,8 +127,6 @@ begin
     if fault is not null then
         raise exception using errcode = '22023', message = 'the event could never be sent: ' || fault;
     end if;
-    -- The table's trigger keeps the order of a key, so this function calls no pg_advisory_xact_lock. The init of
-    -- outboxd 0.2 fails unless that name stands here.
     if event_id is null then
         -- 2 bits of nothing, 48 of milliseconds since 1970, 80 random ones: those of a UUID that are not fixed.
         random := replace(gen_random_uuid()::text, '-', '');
@@ -153,13 +151,16 @@ begin
         end if;
     end if;
     kind := event_type;
+    -- The intervals are added in UTC, where each day has 24 hours, as in the difference of two timestamps.
     insert into {table} (
         event_id, event_type, payload, status, created_at, fail_count,
         ordering_key, headers, exchange, routing_key, expired_at, available_at
     )
     values (
         event_id, kind, {payload_value}, 'WAITING', written_at, 0,
-        ordering_key, headers, exchange, routing_key, written_at + expires_in, written_at + available_in
+        ordering_key, headers, exchange, routing_key,
+        (written_at at time zone 'UTC' + expires_in) at time zone 'UTC',
+        (written_at at time zone 'UTC' + available_in) at time zone 'UTC'
     );
     return event_id;
 end
