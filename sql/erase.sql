@@ -49,9 +49,18 @@ where {is_erasable} and id + 0 > $after
 order by outbox.id + 0
 limit $rows_max
 
+-- part: mark_name
+-- Yields a regular expression for the mark's name in the text of the headers.
+E'(?<!\\\\)"x[-_]outboxd[-_]secret"'
+
+-- part: false_mark
+-- Yields a regular expression for a header that meets `mark_is_false`.
+E'\\s*' || {mark_name} || E'\\s*:\\s*(false|null|"false")\\s*'
+
 -- name: erase
 -- Replaces each payload by JSON's null, because an application may cast a text column to JSON, even in an index.
 -- Renames the mark in the text of the headers, which keeps the other headers as they were written.
+-- An event whose mark is false keeps its payload, and only loses the mark, so that no later pass has to read it again.
 -- The lock tests the row again, so an event that an operator has just retried keeps its payload. A row that another
 -- session has locked is left for the next pass.
 -- Locks: the rows, until the commit.
@@ -59,10 +68,11 @@ limit $rows_max
 -- $last_id int8
 -- $rows_max int8
 update {table}
-set payload = 'null',
-    headers = regexp_replace(
-        headers::text collate "C", E'(?<!\\\\)"x[-_]outboxd[-_]secret"(?=\\s*:)', '"x-outboxd-erased"', 'gi'
-    )::json
+set payload = case when {mark_is_false} then payload else 'null' end,
+    headers = case
+        when {mark_is_false} then regexp_replace(headers::text collate "C", ',' || {false_mark} || '|' || {false_mark} || ',?', '', 'gi')
+        else regexp_replace(headers::text collate "C", {mark_name} || E'(?=\\s*:)', '"x-outboxd-erased"', 'gi')
+    end::json
 where {is_erasable} and id + 0 between $first_id and $last_id and (id = any(array(
     select id
     from {table} as found

@@ -54,6 +54,13 @@ begin
         from jsonb_object_keys(headers) as name
         where translate(lower(name collate "C"), '_', '-') <> 'x-outboxd-secret'
             and regexp_replace(lower(name collate "C"), '[^a-z]', '', 'g') ~ 'outbox.*secr|^x?out[boxd]+s[ecrkt]{4,}$';
+        -- An application that sets the mark from a flag gives it to its ordinary events too.
+        headers := headers - array(
+            select name
+            from jsonb_each_text(headers) as entry (name, value)
+            where translate(lower(name collate "C"), '_', '-') = 'x-outboxd-secret'
+                and coalesce(lower(value collate "C"), 'false') = 'false'
+        );
     end if;
     if fault is null and headers ?| properties then
         select min('header ' || name || case

@@ -10,7 +10,8 @@ use serde::de::IgnoredAny;
 
 use crate::event::Headers;
 
-/// The header that marks an event as secret, whatever its value. It is not sent to the consumer.
+/// The header that marks an event as secret. It is not sent to the consumer. The append function and the erasing remove
+/// it if its value is false or null, and until then it counts.
 pub(crate) const SECRET: &str = "x-outboxd-secret";
 
 /// The header that takes the place of [`SECRET`] when the payload is erased. An event that has it is never sent.

@@ -80,8 +80,8 @@ pub struct Replayed {
     pub sent: u64,
     /// The number of events that this run did not send, because their deadline has passed.
     pub expired: u64,
-    /// The number of events that this run did not send, because their [secret](crate::NewEvent::secret) payload has
-    /// been erased. Such an event does not hold back the later events of its ordering key.
+    /// The number of events that this run did not send, because they are [secret](crate::NewEvent::secret). Their
+    /// payload has been erased, or soon will be. Such an event does not hold back the later events of its ordering key.
     pub erased: u64,
     /// The row ids of the first ten erased events.
     pub erased_rows: Vec<i64>,

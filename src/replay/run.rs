@@ -479,7 +479,7 @@ impl ReplayRun<'_> {
             match outcome {
                 ReplayOutcome::Sent => {}
                 ReplayOutcome::Expired => replayed.expired += 1,
-                ReplayOutcome::Erased => {
+                ReplayOutcome::Secret => {
                     replayed.erased += 1;
                     if replayed.erased_rows.len() < ROWS_SHOWN {
                         replayed.erased_rows.push(event.id);

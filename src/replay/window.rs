@@ -11,7 +11,7 @@ use crate::config::Settings;
 use crate::event::Row;
 use crate::event::{Event, real_key};
 use crate::message::properties::ORIGIN;
-use crate::message::secret::has_mark;
+use crate::message::secret::{SECRET, has_mark};
 use crate::message::{Address, ERASED, FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
 
 /// An event is fetched again unless it is sent within this time, because it may have been erased or deleted since.
@@ -22,7 +22,8 @@ const FETCHED_MAX: Duration = Duration::from_secs(2);
 pub(super) enum ReplayOutcome {
     Sent,
     Expired,
-    Erased,
+    /// The event is secret, so only the consumer of its route may get it. Its payload is erased, or will be soon.
+    Secret,
     Refused(String),
     HeldBack,
 }
@@ -74,8 +75,8 @@ impl ReplayWindow {
             if outcome.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
                 let is_held = key.is_some_and(|key| held_keys.contains(key) || refused.contains(key));
                 let is_blocked = is_held && config.on_dead == OnDead::Block;
-                let built = if has_mark(&event.headers, ERASED) {
-                    Err(ReplayOutcome::Erased)
+                let built = if has_mark(&event.headers, SECRET) || has_mark(&event.headers, ERASED) {
+                    Err(ReplayOutcome::Secret)
                 } else if is_blocked {
                     Err(ReplayOutcome::HeldBack)
                 } else {

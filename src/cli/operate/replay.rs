@@ -33,6 +33,8 @@ const NO_ROUTES: &str = "this replay has no routes, so it sends each payload as 
 const OTHER_ROUTES: &str = "a running relay has different routes than this replay, so the consumer may get \
     other bodies from the two; name the relay's configuration with --config";
 
+const SECRET: &str = "a secret payload is never replayed, so the application must write a new event";
+
 pub(super) fn command() -> Command {
     let own =
         ["amqp_url", "window", "window_bytes", "publish_timeout", "payload_max", "on_dead", "retention"];
@@ -289,9 +291,9 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64, undecided: u64)
         lines.push(Line::new(format_args!("  row {row}: {why}")).severity(Severity::Warning));
     }
     if replayed.erased > 0 {
-        lines.push(report::left(events(replayed.erased)).text(report::ERASED));
+        lines.push(report::left(events(replayed.erased)).text(SECRET));
         let rows = Vec::from_iter(replayed.erased_rows.iter().map(|row| format!("row:{row}")));
-        lines.push(Line::new(format_args!("the erased events include {}", rows.join(" "))));
+        lines.push(Line::new(format_args!("the secret events include {}", rows.join(" "))));
     }
     lines
 }

@@ -17,7 +17,7 @@ macro_rules! fields {
 }
 pub(super) use fields;
 
-/// The reason why `retry` and `replay` leave an erased event.
+/// The reason why `retry` leaves an erased event.
 pub(super) const ERASED: &str =
     "the secret payload has been erased, so the application must write a new event";
 

@@ -71,7 +71,7 @@ fn once_erases_the_secret_events_that_nobody_needs_and_no_others() {
     write(&mut world, "overdue", "WAITING", MARK, PAST);
     write(&mut world, "dead and overdue", "DEAD", MARK, PAST);
     write(&mut world, "dead in time", "DEAD", MARK, "now() + interval '1 hour'");
-    write(&mut world, "other case", "WAITING", r#"'{"X-Outboxd_Secret": null}'"#, "null");
+    write(&mut world, "other case", "WAITING", r#"'{"X-Outboxd_Secret": "yes"}'"#, "null");
     write(&mut world, "plain", "WAITING", "null", "null");
     write(&mut world, "nested", "WAITING", r#"'{"a": {"x-outboxd-secret": "x-outboxd-secret"}}'"#, "null");
     write(&mut world, "scheduled", "WAITING", MARK, "null");
@@ -83,6 +83,45 @@ fn once_erases_the_secret_events_that_nobody_needs_and_no_others() {
 
     run_as(&world, &world.database.url, &["once"]);
     assert_eq!(kept(&mut world), ["DEAD", "dead in time", "plain", "nested", "scheduled"]);
+}
+
+/// Each of these headers has the entry `a`, and a mark that says that the event is not secret.
+const NOT_SECRET: [&str; 4] = [
+    r#"{"x-outboxd-secret": false, "a": 1}"#,
+    r#"{"a": 1 , "X_Outboxd_Secret" : null }"#,
+    r#"{"x-outboxd-secret":"False","a":1}"#,
+    r#"{"x-outboxd-secret": false, "a": 1, "X-Outboxd-Secret": false}"#,
+];
+
+fn headers(world: &mut World) -> Vec<String> {
+    let sql = "select headers::jsonb::text from event_outbox order by id";
+    world.client.query(sql, &[]).unwrap().iter().map(|row| row.get(0)).collect()
+}
+
+#[test]
+fn the_append_removes_a_mark_that_is_false_or_null_and_keeps_any_other() {
+    let mut world = World::new();
+    let secret = [r#"{"x-outboxd-secret": true}"#, r#"{"x-outboxd-secret": "token"}"#];
+    for given in NOT_SECRET.iter().chain(&secret) {
+        world.sql(&format!("select outbox_append('t', '{{}}', headers => '{given}')"));
+    }
+    assert_eq!(headers(&mut world), [&[r#"{"a": 1}"#; 4][..], &secret].concat());
+}
+
+#[test]
+fn an_inserted_event_whose_mark_is_false_or_null_loses_only_the_mark() {
+    for kind in ["jsonb", "json"] {
+        let mut world = routed(World::new());
+        world.sql(&format!("alter table event_outbox alter headers type {kind}"));
+        for (name, given) in NOT_SECRET.iter().chain(&[r#"{"x-outboxd-secret": false}"#]).enumerate() {
+            write(&mut world, &name.to_string(), "WAITING", &format!("'{given}'"), "null");
+        }
+        write(&mut world, "secret", "WAITING", MARK, "null");
+        run_as(&world, &world.database.url, &["once"]);
+        assert_eq!(kept(&mut world), ["0", "1", "2", "3", "4"]);
+        let rest = ["{}", r#"{"x-outboxd-erased": true}"#];
+        assert_eq!(headers(&mut world), [&[r#"{"a": 1}"#; 4][..], &rest].concat());
+    }
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::world::{DEADLINE, World, run_in_shell};
 /// Only secret payloads have this text.
 const TOKEN: &str = "t0ken-marker";
 const PAYLOAD: &str = r#"{"token": "t0ken-marker"}"#;
-const MARK: &str = r#"{"x-outboxd-secret": false}"#;
+const MARK: &str = r#"{"x-outboxd-secret": true}"#;
 
 /// Appends a secret event with further arguments of `outbox_append`, and returns its event id.
 fn append(world: &mut World, event_type: &str, further: &str) -> String {
@@ -250,6 +250,19 @@ fn a_retry_leaves_erased_events_and_names_them() {
 }
 
 #[test]
+fn a_replay_leaves_a_secret_event_that_is_not_erased_yet() {
+    let mut world = World::new();
+    let queue = world.queue();
+    append(&mut world, "reset", "");
+    world.sql(
+        "select outbox_append('t', '{}', event_id => 'plain'); update event_outbox set status = 'PUBLISHED'",
+    );
+    let output = world.outboxd(&["replay", "--to", &queue]);
+    assert!(output.code == Some(75) && output.stdout.contains("secret events include row:1"), "{output:?}");
+    assert_eq!(world.arrivals(&queue), ["plain"]);
+}
+
+#[test]
 fn a_replay_leaves_an_erased_event_and_sends_the_rest_of_its_key() {
     let mut world = World::new();
     let queue = world.queue();
@@ -274,7 +287,7 @@ fn a_replay_leaves_an_erased_event_and_sends_the_rest_of_its_key() {
     );
     let output = run_in_shell(&line, &world.env());
     assert_eq!(output.code, Some(75), "{output:?}");
-    for expected in ["sent 1 event", "left 1 event: the secret payload", &format!("include row:{erased}")] {
+    for expected in ["sent 1 event", "left 1 event: a secret payload", &format!("include row:{erased}")] {
         assert!(output.stdout.contains(expected), "{output:?}");
     }
     assert_eq!(
