@@ -28,6 +28,8 @@ pub(crate) const STAND_BY: &str = "stand_by";
 
 const ONE_BROKER: &str = "correct DATABASE_URL or AMQP_URL; to move to a new broker, first stop all relays of the \
     old one; if the cluster was renamed, restart them; to publish to two brokers, see docs/scaling.md";
+const RENAMED: &str = "if the cluster was renamed, restart the relays; otherwise stop the relay that has the wrong \
+    DATABASE_URL or AMQP_URL";
 const GIVE_ROUTES: &str = "name the relay's configuration with --config; if the relay has its settings in code, \
     write them into such a file";
 const ONE_CONFIGURATION: &str = "if you have just changed the routes, restart the other relays; otherwise put all \
@@ -77,6 +79,8 @@ pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str, routes: Option<&s
 pub(crate) struct Obstacle {
     /// This is true if the brokers certainly differ.
     pub(crate) is_certain: bool,
+    /// This is true if the newcomer must not stand by, because it would take over with what is probably a wrong broker.
+    pub(crate) refuses: bool,
     /// The clause that names the other relay, and says how it differs.
     pub(crate) text: String,
     pub(crate) remedy: Remedy,
@@ -112,15 +116,16 @@ impl Obstacle {
 
 fn name_the_cluster() -> Remedy {
     let command = ShellCommand::new("rabbitmqctl set_cluster_name NAME");
-    Remedy::step("if these are nodes of one cluster without a name, give it one with:", command).then(
-        "then, or if the cluster was renamed, restart the relays; otherwise stop the relay that has the wrong \
-         DATABASE_URL or AMQP_URL",
-    )
+    Remedy::step("if these are nodes of one cluster without a name, give it one with:", command)
+        .then("then restart the relays; otherwise stop the relay that has the wrong DATABASE_URL or AMQP_URL")
 }
 
 /// The ways in which the brokers of two relays can differ, from the least serious one.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Difference {
+    /// Two names at the same hosts may be those of one cluster, which an import of definitions has renamed.
+    Name,
+    /// The hosts differ too, but a default name may belong to another node of the same cluster.
     PossiblyCluster,
     Cluster,
     Vhost,
@@ -140,11 +145,12 @@ fn difference(connected_to: &ConnectedNode, other: Likeness) -> Option<Differenc
     if are_named && !other.same_hosts() {
         return Some(Difference::Cluster);
     }
-    // Two names at the same hosts may be those of one cluster, which an import of definitions has renamed.
-    let is_in_doubt = are_named || !other.same_hosts();
-    // A relay must not stand by for stage 1, which has no routes, because nobody would send the events that stage 1
-    // leaves. In this doubt, stage 1 yields instead.
-    (is_in_doubt && other.has_routes()).then_some(Difference::PossiblyCluster)
+    // A relay must not wait for stage 1, which has no routes, because nobody would send the events that stage 1
+    // leaves. In a doubt, stage 1 yields instead.
+    if !other.has_routes() {
+        return None;
+    }
+    if other.same_hosts() { are_named.then_some(Difference::Name) } else { Some(Difference::PossiblyCluster) }
 }
 
 /// Returns every likeness with which a working relay keeps a newcomer from working.
@@ -158,15 +164,17 @@ pub(crate) fn obstacle(connected_to: &ConnectedNode, peers: &Peers) -> Option<Ob
         || peers.working.iter().filter_map(|peer| Some((difference(connected_to, peer.likeness)?, peer)));
     let (difference, peer) = differing().max_by_key(|(difference, _)| *difference)?;
     let ConnectedNode { vhost, cluster, .. } = connected_to;
-    let does = match difference {
-        Difference::Vhost => format!("publishes to a virtual host other than {vhost:?}"),
-        Difference::Cluster => format!("publishes to a cluster other than {cluster:?}"),
-        Difference::PossiblyCluster => format!("may publish to a cluster other than {cluster:?}"),
+    let may_differ = format!("may publish to a cluster other than {cluster:?}");
+    let (does, remedy) = match difference {
+        Difference::Vhost => (format!("publishes to a virtual host other than {vhost:?}"), ONE_BROKER.into()),
+        Difference::Cluster => (format!("publishes to a cluster other than {cluster:?}"), ONE_BROKER.into()),
+        Difference::PossiblyCluster => (may_differ, name_the_cluster()),
+        Difference::Name => (may_differ, RENAMED.into()),
     };
-    let is_certain = difference != Difference::PossiblyCluster;
     Some(Obstacle {
-        is_certain,
-        remedy: if is_certain { ONE_BROKER.into() } else { name_the_cluster() },
+        is_certain: difference >= Difference::Cluster,
+        refuses: difference >= Difference::PossiblyCluster,
+        remedy,
         text: format!("another relay on this table (database {}) {does}", peer.session),
         interval: differing().map(|(_, peer)| peer.interval).max()?,
     })
@@ -183,6 +191,7 @@ pub(crate) fn relay_with_routes(peers: &Peers) -> Option<Obstacle> {
     let session = &with_routes().next()?.session;
     Some(Obstacle {
         is_certain: false,
+        refuses: false,
         text: format!(
             "a working relay on this table (database {session}) has routes, and these settings have none"
         ),
@@ -312,36 +321,39 @@ mod tests {
 
     #[test]
     fn another_relay_is_reported_only_if_it_may_use_a_different_broker() {
+        use Difference::{Cluster, Name, PossiblyCluster, Vhost};
         for (ours, theirs, expected) in [
             (("a/v", "shop"), ("b/v", "shop"), None),
-            (("a/v", "shop"), ("a/w", "shop"), Some(true)),
-            (("a", "shop"), ("b", "test"), Some(true)),
-            (("localhost", "shop"), ("localhost", "test"), Some(true)),
-            (("a", "shop"), ("a", "test"), Some(false)),
+            (("a/v", "shop"), ("a/w", "shop"), Some(Vhost)),
+            (("a", "shop"), ("b", "test"), Some(Cluster)),
+            (("localhost", "shop"), ("localhost", "test"), Some(Cluster)),
+            (("a", "shop"), ("a", "test"), Some(Name)),
             (("a", "rabbit@a"), ("proxy", "rabbit@a"), None),
             (("a,b", "rabbit@a"), ("b,a", "rabbit@b"), None),
             (("balancer", "shop"), ("balancer", "rabbit@b"), None),
-            (("a", "rabbit@a"), ("b", "rabbit@b"), Some(false)),
-            (("a", "shop"), ("b", "rabbit@b"), Some(false)),
-            (("localhost", "rabbit@a"), ("localhost", "rabbit@b"), Some(false)),
+            (("a", "rabbit@a"), ("b", "rabbit@b"), Some(PossiblyCluster)),
+            (("a", "shop"), ("b", "rabbit@b"), Some(PossiblyCluster)),
+            (("localhost", "rabbit@a"), ("localhost", "rabbit@b"), Some(PossiblyCluster)),
         ] {
             let [ours, theirs] =
                 [ours, theirs].map(|(url, cluster)| ConnectedNode::of(&format!("amqp://{url}"), cluster));
             let found = |relay| verdict(&ours, &facts(&theirs, relay, Some("routes")));
             assert_eq!((found("they"), found("we")), (expected, None), "{ours:?} {theirs:?}");
             let of_stage_1 = verdict(&ours, &facts(&theirs, "they", None));
-            assert_eq!(of_stage_1, expected.filter(|is_certain| *is_certain), "{ours:?} {theirs:?}");
+            assert_eq!(of_stage_1, expected.filter(|found| *found >= Cluster), "{ours:?} {theirs:?}");
         }
     }
 
-    /// Returns whether the relay with the facts `theirs` certainly has another broker, or `None` if it is no obstacle.
-    fn verdict(ours: &ConnectedNode, theirs: &[String]) -> Option<bool> {
+    /// Returns how the broker of the relay with the facts `theirs` differs, if that relay is an obstacle.
+    fn verdict(ours: &ConnectedNode, theirs: &[String]) -> Option<Difference> {
         let same = facts(ours, "we", Some("routes")).into_iter().zip(theirs).map(|(a, b)| a == *b);
         let likeness = Likeness(same.enumerate().map(|(bit, same)| i32::from(same) << bit).sum());
         let peers = Peers { working: vec![Peer { likeness, ..peer(None, 0) }], ..Peers::default() };
-        let found = obstacle(ours, &peers);
+        let found = difference(ours, likeness);
         assert_eq!(obstacles(ours).contains(&likeness), found.is_some());
-        found.map(|obstacle| obstacle.is_certain)
+        let refuses = obstacle(ours, &peers).map(|obstacle| obstacle.refuses);
+        assert_eq!(refuses, found.map(|found| found != Difference::Name));
+        found
     }
 
     fn peer(routes: Option<i64>, worked_s: u64) -> Peer {

@@ -57,9 +57,9 @@ impl Admission {
         }
     }
 
-    /// Returns the error of a relay that waits because the other relay certainly has another broker.
+    /// Returns the error of a relay that waits because the other relay probably has another broker.
     pub(super) fn refusal(&self) -> Option<Error> {
-        self.obstacle().filter(|obstacle| obstacle.is_certain).map(Obstacle::error)
+        self.obstacle().filter(|obstacle| obstacle.refuses).map(Obstacle::error)
     }
 
     pub(super) fn is_working(&self) -> bool {
@@ -184,7 +184,7 @@ mod tests {
 
     fn obstacle(interval_s: u64) -> Option<Obstacle> {
         let interval = Duration::from_secs(interval_s);
-        Some(Obstacle { is_certain: false, text: String::new(), remedy: "".into(), interval })
+        Some(Obstacle { is_certain: false, refuses: false, text: String::new(), remedy: "".into(), interval })
     }
 
     fn is_over_after(admission: &Admission, seconds: u64) -> bool {

@@ -108,7 +108,7 @@ impl<T: Store, B: Connector, E: Environment<T, B>> Poll<'_, T, B, E> {
 
     /// Returns the tick of a relay that `admission.rs` keeps from working. Such a relay claims, moves and purges
     /// nothing. It counts as ready if it could publish, because a rollout ends the old relay only once the new one is
-    /// ready. If the other relay certainly has another broker, the tick fails, so that no rollout replaces that relay.
+    /// ready. If the other relay probably has another broker, the tick fails, so that no rollout replaces that relay.
     fn stand_by(&mut self) -> Tick {
         let findings =
             Vec::from_iter(self.engine.admission.obstacle().map(|obstacle| obstacle.standing_by()));

@@ -64,6 +64,13 @@ fn play_doubtful_relay(world: &mut World) {
     world.sql(&announcement(world, 6));
 }
 
+/// Starts a relay that has routes, so that a newcomer without any stands by.
+fn with_routes(world: &World) -> Relay {
+    let mut relay = Relay::with(world.builder().set("routing_key", world.queue()).build().unwrap());
+    assert!(relay.tick(&Stop::new()).trouble.is_none());
+    relay
+}
+
 fn start_standing_by(world: &World) -> (Proc, SocketAddr) {
     let mut relay = world.start(&["--metrics-addr", "127.0.0.1:0", "--interval", "1s", "--retention", "1h"]);
     let page = address(&mut relay);
@@ -183,24 +190,34 @@ fn a_working_relay_stays_visible_if_it_loses_its_session_during_an_outage_of_the
 }
 
 #[test]
-fn a_newcomer_that_may_have_another_broker_stands_by_and_changes_nothing() {
+fn a_newcomer_beside_other_hosts_and_another_default_name_is_refused_and_changes_nothing() {
     let mut world = World::new();
     play_doubtful_relay(&mut world);
+    world.insert(&world.queue(), "{}");
+    for refused in [world.start(&[]).wait(DEADLINE), world.once(&[], 78)] {
+        assert!(refused.code == Some(78) && refused.stderr.contains("set_cluster_name"), "{refused:?}");
+    }
+    assert_eq!(world.outboxd(&["check"]).code, Some(78));
+    assert_eq!(alerts(&world, &[]), ["other_broker"]);
+    assert_eq!(world.count("WAITING"), 1);
+}
+
+#[test]
+fn a_stand_by_changes_nothing_and_raises_an_alert_if_it_lasts() {
+    let mut world = World::new();
+    let _working = with_routes(&world);
     let queue = world.queue();
     world.insert(&queue, "{}");
     world.insert_with(&queue, "{}", "status, published_at", "'PUBLISHED', now() - interval '1 day'");
     world.sql(&format!("{MAILS}; insert into mails (kind) values ('{queue}')"));
     world.configure(SOURCE);
 
-    assert!(world.once(&[], 78).stderr.contains("set_cluster_name"));
-    assert_eq!(world.outboxd(&["check"]).code, Some(78));
     let (_relay, page) = start_standing_by(&world);
     wait_for_readiness(page, "ok");
     assert!(get(page, "/metrics").body.contains("outboxd_other_relays{problem=\"stand_by\"} 1"));
-    assert_eq!(alerts(&world, &[]), ["other_broker"], "a short stand-by is part of a rollout");
-    let flags = [&AT_ONCE[..], &["--alert-ignore", "other_broker"]].concat();
+    assert!(alerts(&world, &[]).is_empty(), "a short stand-by is part of a rollout");
     wait_until("the stand-by has lasted", DEADLINE, || {
-        (alerts(&world, &flags) == ["stand_by"]).then_some(())
+        (alerts(&world, &AT_ONCE) == ["stand_by"]).then_some(())
     });
     assert_eq!((world.count("WAITING"), world.published()), (1, 1));
 }
@@ -254,7 +271,7 @@ fn a_stand_by_keeps_no_newcomer_from_working_whichever_broker_that_has() {
 #[test]
 fn a_stand_by_is_ready_only_if_it_could_publish() {
     let mut world = World::new();
-    play_doubtful_relay(&mut world);
+    let _working = with_routes(&world);
     let role = world.create_role("select");
     world.sql(MAILS);
     world.configure(SOURCE);
@@ -384,7 +401,12 @@ mod slow {
     #[test]
     fn a_stand_by_takes_over_once_the_working_relay_is_gone_and_a_named_cluster_is_refused() {
         let broker = Rabbit::start(&RabbitOptions::default());
+        broker.ctl(&["set_cluster_name", "old"]);
+        // With one loopback address alone, the two relays would count as having other hosts.
+        let address = address_of(&broker.url());
+        let hosts = format!("{address},localhost:{}", address.port());
         let mut world = World::with_broker(&broker.url());
+        world.amqp_url = broker.url().replace(&address.to_string(), &hosts);
         let queue = world.queue();
         let mut first = world.start(&["--interval", "1s"]);
         world.insert(&queue, "{}");
@@ -402,6 +424,7 @@ mod slow {
         assert!(alerts(&world, &AT_ONCE).is_empty());
 
         broker.ctl(&["set_cluster_name", "staging"]);
+        world.amqp_url = broker.url();
         assert!(world.once(&[], 78).stderr.contains("publishes to a cluster other than \"staging\""));
     }
 
