@@ -51,13 +51,13 @@ fn hidden(route: &Route, earlier: &[Route]) -> Option<Mistake> {
 fn in_type(route: &Route) -> Option<Mistake> {
     let pattern = route.event_type.0.as_str();
     let (what, remedy) = if is_list(pattern) {
-        ("a literal comma", "write a [[route]] for each type, or match several with *")
+        ("this whole list in their name", "write a [[route]] for each type, or match several with *")
     } else if is_regex(pattern) {
         ("exactly these characters", "event_type is not a regular expression; its only wildcard is *")
     } else if holds_variable(pattern) {
         ("a literal $", NOT_EXPANDED)
-    } else if pattern.split('.').any(|word| word == "#") {
-        ("a literal #", "in event_type the only wildcard is *, which also matches dots")
+    } else if has_foreign_wildcard(pattern) {
+        ("exactly these characters", "in event_type the only wildcard is *, which also matches dots")
     } else {
         return None;
     };
@@ -67,9 +67,20 @@ fn in_type(route: &Route) -> Option<Mistake> {
     Some(Mistake { key: "event_type", why })
 }
 
-/// Returns whether a pattern seems to be a comma-separated list of event types. A .NET type with its assembly, such as
-/// `Shop.Orders.Paid, Shop`, does not count as a list.
+/// Returns whether a pattern of event types has a wildcard of SQL, a shell, a binding, MQTT or NATS. The last three
+/// count only as whole words, because the names of classes contain those characters.
+pub(crate) fn has_foreign_wildcard(pattern: &str) -> bool {
+    pattern.contains(['%', '?']) || pattern.split(['.', '/', ':']).any(|word| matches!(word, "#" | "+" | ">"))
+}
+
+/// Returns whether a pattern seems to be a list of event types. Neither words such as `Order paid` count as a list, nor
+/// a .NET type with its assembly, such as `Shop.Orders.Paid, Shop`.
 fn is_list(pattern: &str) -> bool {
+    let dotted_words = pattern.split_whitespace().filter(|word| word.contains('.')).count();
+    if pattern.contains(';') || (dotted_words > 1 && !pattern.contains(',')) {
+        return true;
+    }
+
     let mut dots = pattern.split(',').map(|part| part.matches('.').count());
     let (Some(first), Some(second)) = (dots.next(), dots.next()) else { return false };
     let names_assembly =
@@ -102,8 +113,8 @@ fn in_routing_key(route: &Route) -> Option<Mistake> {
         || KEYLESS_EXCHANGES.contains(&route.exchange.as_str());
     let remedy = if holds_variable(key) {
         NOT_EXPANDED
-    } else if !is_ignored && key.split('.').any(|word| matches!(word, "*" | "#")) {
-        "* and # are wildcards only in a queue's binding"
+    } else if !is_ignored && key.split('.').any(|word| matches!(word, "*" | "#" | "%" | ">")) {
+        "a routing key has no wildcards, which belong into a queue's binding"
     } else {
         return None;
     };
@@ -152,12 +163,25 @@ mod tests {
     fn a_likely_mistake_in_a_route_is_found_but_an_unusual_name_is_none() {
         // The columns are the type, the exchange, the routing key, and a part of the only mistake.
         for (event_type, exchange, key, expected) in [
-            ("order.paid, order.created", "x", "k", Some("literal comma")),
-            ("OrderPaid,OrderCreated", "x", "k", Some("literal comma")),
+            ("order.paid, order.created", "x", "k", Some("whole list")),
+            ("OrderPaid,OrderCreated", "x", "k", Some("whole list")),
             (r"^order\..*", "x", "k", Some("not a regular expression")),
             ("order.(paid|created)", "x", "k", Some("not a regular expression")),
             (".*", "x", "k", Some("not a regular expression")),
             ("order.#", "x", "k", Some("only wildcard is *")),
+            ("order.%", "x", "k", Some("only wildcard is *")),
+            ("Order%", "x", "k", Some("only wildcard is *")),
+            ("order.v?", "x", "k", Some("only wildcard is *")),
+            ("order.>", "x", "k", Some("only wildcard is *")),
+            ("order/+/paid", "x", "k", Some("only wildcard is *")),
+            ("order/#", "x", "k", Some("only wildcard is *")),
+            ("order.paid; order.shipped", "x", "k", Some("whole list")),
+            ("order.paid order.shipped", "x", "k", Some("whole list")),
+            ("a", "x", "order.>", Some("binding")),
+            ("Order paid", "x", "k", None),
+            ("Order paid v1.2", "x", "k", None),
+            ("Shop.Envelope<Shop.Order>", "x", "k", None),
+            ("Shop.Order+Paid", "x", "k", None),
             ("${PREFIX}.*", "x", "k", Some("not expanded")),
             ("a", "{event_type}", "k", Some("not replaced")),
             ("a", "${event_type}", "k", Some("not replaced")),

@@ -7,7 +7,7 @@ mod mistakes;
 pub(crate) mod placeholders;
 mod table;
 
-pub(crate) use mistakes::{COMPARED_MAX, Mistake, mistakes};
+pub(crate) use mistakes::{COMPARED_MAX, Mistake, has_foreign_wildcard, mistakes};
 pub use table::Declare;
 pub(crate) use table::{Route, RouteTable};
 

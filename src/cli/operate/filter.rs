@@ -14,7 +14,7 @@ use crate::error::{Error, Kind};
 use crate::event::{Reason, last_error};
 use crate::outbox::operate::{listed, named};
 use crate::outbox::{Filter, List, Outbox, Reference, Status, When};
-use crate::route::Pattern;
+use crate::route::{Pattern, has_foreign_wildcard};
 
 /// Adds the flags for the database settings, and for the settings named in `extra`.
 pub(super) fn with_settings(command: Command, extra: &[&str]) -> Command {
@@ -175,8 +175,8 @@ pub(super) fn refuse_times(filter: &Filter) -> crate::error::Result<()> {
 /// Warns about each `--type` pattern that matches no event in the table, because a mistyped pattern would look like a
 /// clean result. The search ignores the other flags, because a time range without events is normal.
 ///
-/// A quiet type looks the same as a mistyped one. But a pattern with the word `#` was copied from a binding, and would
-/// never match, so it is refused.
+/// A quiet type looks the same as a mistyped one. But a pattern with another product's wildcard would never
+/// match, so it is refused.
 pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> crate::error::Result<()> {
     for pattern in &filter.event_types {
         let filter = Filter { event_types: vec![pattern.clone()], ..Filter::default() };
@@ -185,8 +185,8 @@ pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> cra
             let text = pattern.to_string();
             let no_match = format!("--type {text:?} matches no event in {}", outbox.table());
             refuse_if(
-                text.split('.').any(|word| word == "#"),
-                &format!("{no_match}; # is not a wildcard in --type: use *, which also matches dots"),
+                has_foreign_wildcard(&text),
+                &format!("{no_match}; the only wildcard in --type is *, which also matches dots"),
             )?;
             print::warning(no_match);
         }

@@ -245,7 +245,7 @@ fn audit_and_replay_explain_common_command_line_mistakes() {
     shop.handled("id = 1");
     for command in [AUDIT, REPLAY] {
         let line = format!("{command} --key none --type 'order.#' --type 'order.*'");
-        shop.says(64, &line, &["#\" matches no event", "not a wildcard"]);
+        shop.says(64, &line, &["#\" matches no event", "the only wildcard"]);
         let line = format!("{command} --key none --type 'Order#paid' --type 'order.*'");
         assert!(!shop.says(0, &line, &["#paid\" matches no event"]).contains("*\" matches"));
         shop.says(0, &format!("{command} --key none"), &["--key takes the exact key"]);
