@@ -78,7 +78,7 @@ from (
     from pg_class
     where oid = outbox
 ) as relation
-left join lateral (select seqrelid, seqcache, seqincrement, drawn {id_sequence relation.oid}) as ids on true
+left join lateral (select seqrelid, seqcache, seqincrement, attidentity, drawn {id_sequence relation.oid}) as ids on true
 cross join lateral (
     select
         concat('foreign key ', conname, ' of table ', conrelid::regclass, ' refers to the id, which the trigger may change'),
@@ -116,7 +116,7 @@ cross join lateral (
     union all
     select
         'the column id has no sequence as its default',
-        'all writers must take their ids from one sequence: make that sequence the default of the column id', null
+        'give the column id a default from one sequence, and let all writers leave their ids to that default', null
     where seqrelid is null
     union all
     select
@@ -128,6 +128,13 @@ cross join lateral (
         concat('sequence ', seqrelid::regclass, ' counts down'),
         'give the sequence a positive increment, and restart it above the highest id', null
     where seqincrement < 0
+    union all
+    -- An application that takes blocks of ids would repeat ids if the increment were lowered first.
+    select
+        concat('sequence ', seqrelid::regclass, ' steps by ', seqincrement, ', so that writers can take blocks of ids from it'),
+        'let the application leave its ids to the table (in JPA, with GenerationType.IDENTITY), deploy that, and only then run:',
+        concat('alter sequence ', seqrelid::regclass, ' increment by 1')
+    where seqincrement > 1 and attidentity <> 'a'
     union all
     select
         'the default of the column id looks its sequence up by the search path', 'run:',

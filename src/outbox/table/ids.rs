@@ -17,7 +17,7 @@ pub(crate) const RENUMBER: &str = "in one transaction, give new ids (set id = de
 /// The remedy for an `id` without a default. It is no command, because the catalog does not show where an ORM gets its
 /// ids.
 pub(super) const ONE_SEQUENCE: &str =
-    "all writers must take their ids from one sequence: make that sequence the default of the column id";
+    "give the column id a default from one sequence, and let all writers leave their ids to that default";
 
 /// Returns a warning if no unique index keeps two rows from having the same id.
 pub(super) fn finding(definition: &TableDefinition) -> Option<Finding> {

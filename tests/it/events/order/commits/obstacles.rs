@@ -51,6 +51,18 @@ fn a_foreign_key_to_the_id_fails_check_until_it_cascades() {
 }
 
 #[test]
+fn a_sequence_from_which_writers_can_take_blocks_of_ids_fails_check() {
+    let step = "alter sequence event_outbox_id_seq increment by 50";
+    assert_reported_and_mended(shop(&own_table("bigserial primary key")), step);
+
+    // No writer can bring an id to outboxd's own table.
+    let mut world = shop("");
+    world.sql(&format!("{step}; {}", append("first", "other")));
+    assert_eq!(about_order(&world), "");
+    assert_eq!(plain_race(&mut world), "a b");
+}
+
+#[test]
 fn a_missing_trigger_fails_check_until_init_has_run() {
     assert_reported_and_mended(shop(""), "drop function outbox_order_at_commit cascade");
 }
