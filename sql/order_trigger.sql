@@ -1,4 +1,4 @@
--- These statements install the trigger that keeps the order of a key (schema/0022_order_at_commit.sql), and find the set-ups
+-- These statements install the trigger that keeps the order of a key (schema/0026_order_at_commit.sql), and find the set-ups
 -- that defeat it. The SQL that `init --print` writes contains the parts, so they follow the rules of functions.sql.
 -- The parts refer to `outbox`, which is the table's oid, and to `orderer`, which is the oid of the trigger's function.
 
@@ -52,21 +52,6 @@ if not {has_order_trigger} then
     );
 end if;
 end;
-
--- part: freezes_id
--- True if an update trigger seems to keep the id from changing. It does not if its condition or an early return lets a new id
--- pass. It does if it puts the old id back, raises an error after a comparison of the two ids, or raises one for an
--- update of id. `code` is the trigger's definition and its function's body, in lower case, without comments or white space.
-code !~ '([^a-z0-9_]not[(](new|old)[.]idisdistinctfrom|(?<!not[(]+)(new|old)[.]id=)(new|old)[.]id[)].*executefunction'
-and code !~ '(new|old)[.]id(<>|!=|isdistinctfrom)(new|old)[.]idthenreturnnew'
-and (
-    code ~ 'new[.]id[:]*=old[.]id;'
-    or code ~ 'raise(exception|using|sqlstate|'')' and (
-        attnum is not null and (tgattr[1] is null or code ~ 'beginraise')
-        or code ~ '(new|old)[.]id([,)][a-z0-9_.,)]*)*(<>|!=|isdistinctfrom)[a-z0-9_.,(]*(new|old)[.]id'
-        or code ~ '(new|old)[.]id(=|isnotdistinctfrom)(new|old)[.]id[^;]*thenreturnnew;(endif;|else)raise'
-    )
-)
 
 -- part: order_obstacles
 -- Lists the set-ups that keep the trigger from working. Each has its `cause`, and a `remedy` that introduces the
@@ -155,20 +140,6 @@ cross join lateral (
         concat('grant usage on schema ', used.relnamespace::regnamespace, ' to ', relation.relowner::regrole)
     from pg_class as used
     where used.oid in (relation.oid, seqrelid) and not has_schema_privilege(relation.relowner, used.relnamespace, 'usage')
-    union all
-    (
-        select
-            concat('trigger ', tgname, ' keeps the id from changing'),
-            'let that trigger accept a new id, for example with the condition WHEN (new.id = old.id)', null
-        from pg_trigger
-        join pg_proc on pg_proc.oid = tgfoid
-        cross join concat(pg_get_triggerdef(pg_trigger.oid), regexp_replace(prosrc, '-{2}.*$', '', 'gn')) as source
-        cross join translate(lower(source), concat(' "', chr(9), chr(10), chr(13)), '') as code
-        left join pg_attribute on attrelid = tgrelid and attname = 'id' and attnum = any(tgattr)
-        where tgrelid = relation.oid and tgtype & 16 <> 0 and tgenabled <> 'D' and not tgisinternal
-            and (tgattr = '' or attnum is not null) and {freezes_id}
-        limit 1
-    )
     union all
     select
         concat('function ', proname, ' does not run as the table''s owner'), 'as that function''s owner or a superuser, run:',

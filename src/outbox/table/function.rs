@@ -108,7 +108,7 @@ impl Function {
             Self::LockKeys => schema!("0009_lock_keys"),
             Self::AppendOrdered => schema!("0012_append_ordered"),
             Self::Append | Self::AppendBytes => schema!("0025_append"),
-            Self::Order => schema!("0022_order_at_commit"),
+            Self::Order => schema!("0026_order_at_commit"),
             Self::Cancel => schema!("0024_cancel"),
         }
     }

@@ -1,8 +1,9 @@
-//! A set-up that defeats the trigger loses no transaction, and does not go unnoticed.
+//! A set-up that defeats the trigger does not go unnoticed, and fails only the commit of an event that is overtaken.
 
+use postgres::error::SqlState;
 use serde_json::Value;
 
-use super::{append, own_table, plain_race, race, shop};
+use super::{PUBLISH, append, listed, own_table, plain_race, race, shop, writer};
 use crate::events::append::upgrade::{COMMAND, PRINTED, has_trigger, locking_format, locks};
 use crate::table::partitioned::layout;
 use crate::table::shapes::{complaints, init};
@@ -67,95 +68,87 @@ fn a_missing_trigger_fails_check_until_init_has_run() {
     assert_reported_and_mended(shop(""), "drop function outbox_order_at_commit cascade");
 }
 
+/// Commits `slow` after another transaction has committed `fast`, and returns the message if that fails with 40001.
+fn conflict(world: &mut World, slow: &str, fast: &str) -> Option<String> {
+    world.sql("truncate event_outbox cascade");
+    let mut slow_writer = writer(world);
+    slow_writer.batch_execute(&format!("begin; {slow}")).unwrap();
+    writer(world).batch_execute(fast).unwrap();
+    let error = slow_writer.batch_execute("commit").err()?;
+    assert_eq!(error.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE), "{error:?}");
+    Some(error.as_db_error().unwrap().message().into())
+}
+
 #[test]
-fn a_foreign_key_that_cannot_follow_the_id_loses_neither_the_transaction_nor_its_reference() {
-    for (rule, expected) in [
-        ("", "b a"),
-        ("initially deferred", "b a"),
-        ("on update set null", "b a"),
-        ("on update cascade initially deferred", "a b"),
-    ] {
+fn a_foreign_key_that_cannot_follow_the_id_fails_only_a_commit_that_is_overtaken() {
+    let slow = append("b", "k") + "insert into invoices select id from event_outbox";
+    let with_key = |rule| {
         let mut world = shop("");
         world.sql(&format!("create table invoices (event bigint references event_outbox {rule})"));
-        let slow = append("b", "k") + "insert into invoices select id from event_outbox";
-        assert_eq!(race(&mut world, &slow, &append("a", "k")), expected, "{rule}");
+        world
+    };
+    for rule in ["", "initially deferred", "on update set null"] {
+        let mut world = with_key(rule);
+        let said = conflict(&mut world, &slow, &append("a", "k")).unwrap();
+        assert!(said.contains("ON UPDATE CASCADE") && said.contains("lock its row"), "{rule}: {said}");
+        assert_eq!(conflict(&mut world, &slow, &append("a", "other")), None, "{rule}");
+    }
+    assert_eq!(race(&mut with_key("on update cascade initially deferred"), &slow, &append("a", "k")), "a b");
+}
+
+/// Returns a shop whose outbox has an update trigger with this body.
+fn with_own_trigger(table: &str, body: &str) -> World {
+    let mut world = shop(table);
+    world.sql(&format!(
+        "create function own() returns trigger language plpgsql as $$ begin {body}; return new; end $$;
+        create trigger own before update on event_outbox for each row execute function own()"
+    ));
+    world
+}
+
+#[test]
+fn a_trigger_of_the_user_that_freezes_the_id_fails_only_a_commit_that_is_overtaken() {
+    let frozen = "if to_jsonb(new) - '{status,published_at}'::text[] <> to_jsonb(old) - '{status,published_at}'::text[]
+        then raise exception 'frozen'; end if";
+    let two = append("x", "other") + &append("b", "k");
+    for table in ["", layout()] {
+        for (body, cause) in [(frozen, "frozen"), ("new.id := old.id", "has kept the old id")] {
+            let mut world = with_own_trigger(table, body);
+            for slow in [&append("b", "k"), &two] {
+                let said = conflict(&mut world, slow, &append("a", "k")).unwrap();
+                assert!(said.contains(cause), "{said}");
+                assert_eq!(listed(&mut world, "event_id", "true"), "a");
+                assert_eq!(conflict(&mut world, slow, &append("a", "third")), None, "{body} in {table}");
+            }
+            let both = append("b", "k") + &append("c", "k");
+            assert_eq!(conflict(&mut world, &both, "select outbox_append('t', '{}')"), None);
+            assert_eq!(listed(&mut world, "event_id", "ordering_key = 'k'"), "b c");
+            assert_eq!(about_order(&world), "");
+        }
     }
 }
 
 #[test]
-fn a_trigger_of_the_user_that_rejects_the_new_id_does_not_fail_the_commit() {
-    let mut world = shop("");
-    world.sql(
-        "create function refuse() returns trigger language plpgsql as 'begin raise exception ''no''; end';
-        create trigger refuse before update on event_outbox for each row execute function refuse()",
-    );
-    assert_eq!(plain_race(&mut world), "b a");
-    let said = complaints(&world);
-    assert!(said.contains("trigger refuse runs at each status update") && said.contains("new id"), "{said}");
-}
-
-#[test]
-fn only_a_trigger_of_the_user_that_freezes_the_id_is_an_obstacle() {
-    let mut world = shop("");
-    world.sql(&append("a", "k"));
-    let raise = "raise exception 'no'";
-    let if_changed =
-        format!("if (new.event_id, new.id) is distinct from (old.event_id, old.id) then {raise}; end if");
-    let audit = format!("if tg_op = 'TRUNCATE' then {raise}; end if; perform coalesce(new.id, old.id)");
-    for (columns, condition, body, is_obstacle) in [
-        ("", "", &*if_changed, true),
-        ("", "", "NEW.id := OLD.id", true),
-        ("of id, payload", "", raise, true),
-        ("", "when (old.id <> new.id)", raise, true),
-        ("", "when (new.id = old.id)", &if_changed, false),
-        ("", "", &format!("if new.id = old.id then return new; end if; {raise}"), true),
-        (
-            "",
-            "",
-            &format!("if (new.id is not distinct from old.id) then return new; else {raise}; end if"),
-            true,
-        ),
-        ("of id", "", &format!("if tg_op = 'UPDATE' then {raise}; end if"), true),
-        ("of id", "when (not (new.id = old.id))", raise, true),
-        ("", "", &format!("if new.id <> old.id then return new; end if; {if_changed}"), false),
-        ("", "when (old.status = 'WAITING' and new.id = old.id)", &if_changed, false),
-        ("", "when (new.id is not distinct from old.id)", &if_changed, false),
-        ("of id, status", "", &format!("if new.status = '' then {raise}; end if"), false),
-        ("", "", "-- new.id := old.id;\nnull", false),
-        ("of payload", "", &if_changed, false),
-        ("", "", &audit, false),
-        ("", "", "if new.id <> old.id then raise notice 'moved'; end if", false),
-        ("", "", &format!("if new.event_id <> old.event_id then {raise}; end if"), false),
-    ] {
-        world.sql(&format!(
-            "create or replace function own() returns trigger language plpgsql as $$ begin {body}; return new; end $$;
-            create or replace trigger own before update {columns} on event_outbox for each row {condition}
-                execute function own()"
-        ));
-        let said = about_order(&world);
-        assert_eq!(
-            said.contains("trigger own keeps the id"),
-            is_obstacle,
-            "{columns} {condition} {body}: {said}"
-        );
-    }
-}
-
-#[test]
-fn a_commit_warns_if_a_trigger_of_the_user_has_kept_the_old_id() {
-    let mut world = shop("");
-    world.sql(
-        "create function keep() returns trigger language plpgsql as 'begin return old; end';
-        create trigger keep before update on event_outbox for each row execute function keep()",
-    );
-    let (sender, warnings) = std::sync::mpsc::channel();
-    let mut config: outboxd::postgres::Config = world.database.url.parse().unwrap();
-    config.notice_callback(move |notice| sender.send(notice.message().to_owned()).unwrap());
-    let mut slow = config.connect(outboxd::postgres::NoTls).unwrap();
+fn with_partitions_a_commit_that_cannot_get_new_ids_does_not_read_the_published_events() {
+    let mut world = with_own_trigger(layout(), "new.id := old.id");
+    let mut slow = writer(&world);
     slow.batch_execute(&format!("begin; {}", append("b", "k"))).unwrap();
-    world.sql(&append("a", "k"));
+    world.sql(&append("a", "other"));
+    world.sql("begin; lock table outbox_history.event_outbox_published");
     slow.batch_execute("commit").unwrap();
-    assert!(warnings.try_recv().unwrap().ends_with("a trigger has kept an event from getting a new id"));
+    world.sql("commit");
+
+    let dead = append("a", "k") + "update event_outbox set status = 'DEAD' where event_id = 'a'";
+    assert!(conflict(&mut world, &append("b", "k"), &dead).is_some());
+}
+
+#[test]
+fn a_trigger_of_the_user_that_only_mentions_the_id_is_no_obstacle() {
+    let body = "if old.status = 'PUBLISHED' and new.id <> old.id then raise exception 'no'; end if";
+    let mut world = with_own_trigger("", body);
+    world.sql(&append("first", "other"));
+    assert_eq!(about_order(&world), "");
+    assert_eq!(plain_race(&mut world), "a b");
 }
 
 #[test]
@@ -170,7 +163,7 @@ fn the_lock_stays_beside_an_obstacle_only_while_events_have_keys() {
     for upgrade in [COMMAND, PRINTED] {
         let mut world = locking_format();
         world.sql(FOREIGN_KEY);
-        world.sql(&(append("a", "k") + super::PUBLISH));
+        world.sql(&(append("a", "k") + PUBLISH));
         let refusal = upgrade(&mut world).unwrap_err();
         assert!(
             refusal.contains("REFERENCES event_outbox(id) ON UPDATE CASCADE ON DELETE CASCADE"),

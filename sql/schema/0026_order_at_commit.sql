@@ -1,6 +1,7 @@
 -- This function runs at the commit of a transaction that has written events with an ordering key. If another transaction
 -- has meanwhile committed an event of such a key with a higher id, this transaction's events of that key get new ids, in
--- their order. The function waits for no other writer. If it fails, it warns, and the commit goes on.
+-- their order. The function waits for no other writer. If an overtaken event cannot get a new id, the commit fails with
+-- SQLSTATE 40001. At any other fault, the function warns, and the commit goes on.
 -- It runs as the table's owner, so that a writer needs only INSERT. Its settings let one plan serve every size of the table.
 create or replace function {function}() returns trigger
 language plpgsql volatile security definer
@@ -17,6 +18,8 @@ declare
     -- The call for a transaction's first event deals with all its events. This setting has the last id that is dealt with.
     done constant text := 'outboxd.ordered_' || root;
     drawn bigint;
+    -- This variable says why an overtaken event could not get a new id.
+    obstacle text;
 begin
     declare
         -- outboxd finds the name of the table after this assignment.
@@ -112,30 +115,51 @@ begin
         end if;
 
         if late_places is not null then
-            -- Such a foreign key could fail the commit later, or lose its reference.
-            if exists (
-                select
-                from pg_trigger
-                join pg_constraint on pg_constraint.oid = tgconstraint
-                join pg_attribute on attrelid = confrelid and attnum = any(confkey)
-                where tgrelid = outbox and confrelid = outbox and attname = 'id' and confupdtype <> 'c'
-            ) then
-                raise exception 'a foreign key refers to the column id without ON UPDATE CASCADE';
+            begin
+                -- Such a foreign key could fail the commit later, or lose its reference.
+                if exists (
+                    select
+                    from pg_trigger
+                    join pg_constraint on pg_constraint.oid = tgconstraint
+                    join pg_attribute on attrelid = confrelid and attnum = any(confkey)
+                    where tgrelid = outbox and confrelid = outbox and attname = 'id' and confupdtype <> 'c'
+                ) then
+                    raise exception 'a foreign key refers to the column id without ON UPDATE CASCADE';
+                end if;
+                for event in select * from unnest(late_tables, late_places) as late (relation, place) loop
+                    perform set_config('search_path', usual_path, true);
+                    if event.relation is null then
+                        update only {table} set id = default where ctid = event.place returning pg_catalog.concat(id) into new_id;
+                    else
+                        update {table} set id = default
+                        where tableoid = event.relation and ctid = event.place and status operator(pg_catalog.<>) 'PUBLISHED'
+                        returning pg_catalog.concat(id) into new_id;
+                    end if;
+                    if new_id is null or new_id <= last_id then
+                        raise exception 'a trigger of the table has kept the old id';
+                    end if;
+                end loop;
+                set local search_path = pg_catalog, pg_temp;
+            exception when others then
+                obstacle := sqlerrm;
+            end;
+        end if;
+        -- With partitions, nothing has shown yet that an event is overtaken. An event that is published already has left
+        -- before ours, whatever its id is, so only the other rows are searched.
+        if obstacle is not null and late_tables is not null then
+            perform
+            from (
+                select id, concat(ordering_key) collate "C" as key,
+                    (tableoid, ctid) in (select * from unnest(late_tables, late_places)) as is_own
+                from {table}
+                where id between first_id and last_id and status <> 'PUBLISHED'
+                order by id
+            ) as later
+            group by key
+            having min(id) filter (where is_own) < max(id) filter (where not is_own);
+            if not found then
+                obstacle := null;
             end if;
-            for event in select * from unnest(late_tables, late_places) as late (relation, place) loop
-                perform set_config('search_path', usual_path, true);
-                if event.relation is null then
-                    update only {table} set id = default where ctid = event.place returning pg_catalog.concat(id) into new_id;
-                else
-                    update {table} set id = default
-                    where tableoid = event.relation and ctid = event.place and status operator(pg_catalog.<>) 'PUBLISHED'
-                    returning pg_catalog.concat(id) into new_id;
-                end if;
-                if new_id is null or new_id <= last_id then
-                    raise exception 'a trigger has kept an event from getting a new id';
-                end if;
-            end loop;
-            set local search_path = pg_catalog, pg_temp;
         end if;
         drawn := currval(ids);
     exception
@@ -146,6 +170,12 @@ begin
             raise warning 'outboxd: the events of this transaction may be out of order: %', sqlerrm
                 using hint = 'Run outboxd check.';
     end;
+    if obstacle is not null then
+        raise serialization_failure using message = concat(
+            'outboxd: another transaction has overtaken an event of this one, and the event cannot get a new id: ', obstacle,
+            '; run the transaction again, and let it change or lock its row before it appends'
+        );
+    end if;
     perform set_config(done, drawn::text, true);
     return null;
 end
