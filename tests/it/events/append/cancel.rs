@@ -10,7 +10,7 @@ use postgres::{Client, NoTls};
 
 use super::rows;
 use super::upgrade::{COMMAND, PRINTED};
-use crate::harness::{Postgres, PostgresOptions, Servers, describe, wait_until};
+use crate::harness::{Postgres, PostgresOptions, Servers, describe, manual, wait_until};
 use crate::table::partitioned::layout;
 use crate::table::shapes::complaints;
 use crate::world::{DEADLINE, World, init};
@@ -189,6 +189,22 @@ fn a_cancel_waits_for_the_relay_that_is_sending_the_event() {
             assert_eq!(world.row(id).status, if is_relay_killed { "SKIPPED" } else { "PUBLISHED" });
         }
     }
+}
+
+#[test]
+fn the_manuals_move_of_a_reminder_does_not_deadlock_with_its_cancel() {
+    let printed = |heading| manual::blocks_under(include_str!("../../../../docs/scheduling.md"), heading)[0];
+    let mut world = World::new();
+    world.sql("create table orders as select 7 as id, 'created' as status, 1 as reminder");
+    world.sql(printed("Delay an event"));
+    let mut payment = world.database.connect();
+
+    world.sql(&printed("Move a reminder").replace("commit;", ""));
+    let paying = thread::spawn(move || payment.batch_execute(printed("Cancel a reminder")));
+    let waits = "select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))";
+    wait_until("the payment waits", DEADLINE, || world.client.query(waits, &[]).unwrap().pop());
+    world.sql("update orders set reminder = 2; commit");
+    paying.join().unwrap().unwrap();
 }
 
 #[test]
