@@ -201,6 +201,24 @@ loop
 end loop;
 end;
 
+-- name: run_pending
+-- Runs the trigger for the events that this transaction has written so far. Until then, PostgreSQL refuses to alter the table.
+do $do$
+declare
+    pending text;
+begin
+for pending in
+    select concat(connamespace::regnamespace, '.', quote_ident(conname))
+    from pg_trigger
+    join pg_constraint on pg_constraint.oid = tgconstraint
+    join pg_proc on pg_proc.oid = tgfoid
+    where tgrelid = to_regclass({table_name}) and tginitdeferred and {is_orderer}
+loop
+    execute concat('set constraints ', pending, ' immediate; set constraints ', pending, ' deferred');
+end loop;
+end
+$do$;
+
 -- name: install
 -- Runs {statement}, which is the part `install_order_trigger`, with the variables of the statement `replace`.
 do {outer}

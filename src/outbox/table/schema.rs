@@ -28,7 +28,7 @@ use crate::outbox::connect::connection::Connection;
 use crate::outbox::connect::failure::{failure, failure_needing};
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::session::DatabaseSession;
-use crate::outbox::sql::{self, ClientExt, quoted_table, values};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values, with_parts};
 use crate::shell;
 
 /// The time limit for a whole `init`. It is long because building indexes on a large, busy table is slow.
@@ -44,6 +44,10 @@ const ABOUT_FILE: &str = "\
 -- file outside a transaction, as psql does by default. Writers then wait while an index is built, unless you add the
 -- word concurrently, which a partitioned table does not allow. They also wait behind a long reader, such as a dump,
 -- because each change of the table has to wait for that reader.
+";
+
+const ABOUT_PENDING: &str = "\
+-- If this transaction has appended events with a key, this block runs their trigger, so that the table can be altered.
 ";
 
 const ABOUT_FUNCTIONS: &str = "\
@@ -89,9 +93,12 @@ pub fn schema_sql(table: &TableName) -> String {
 /// Works like [`schema_sql`], for a table whose timestamps without a zone are in `time_zone`.
 pub(crate) fn schema_sql_in_zone(table: &TableName, time_zone: Option<&str>) -> String {
     let schema = ddl::schema_create(table);
+    let pending = ddl::named(&with_parts(sql::order_trigger::RUN_PENDING), table);
     let table_and_indexes = create_table(table);
     let functions = function::printed(table, time_zone);
-    format!("{ABOUT_FILE}\n{schema}{table_and_indexes}\n{ABOUT_FUNCTIONS}{functions}")
+    format!(
+        "{ABOUT_FILE}\n{schema}{ABOUT_PENDING}{pending}\n\n{table_and_indexes}\n{ABOUT_FUNCTIONS}{functions}"
+    )
 }
 
 /// Returns the SQL that creates the table with its indexes, and protects it.

@@ -131,10 +131,8 @@ fn the_printed_sql_builds_each_index_in_a_transaction_of_its_own_and_accepts_con
 }
 
 #[test]
-fn the_printed_sql_begins_with_the_table_and_names_no_file_of_ours() {
+fn the_printed_sql_names_no_file_of_ours() {
     let printed = Proc::run(OUTBOXD, &["init", "--print", "--notify"], &[], DEADLINE).stdout;
-    let (before_table, _) = printed.split_once("\ncreate table").unwrap();
-    assert!(before_table.lines().all(|line| line.is_empty() || line.starts_with("--")), "{before_table}");
     assert!(!printed.contains(" 00") && !printed.contains("docs/"), "{printed}");
 }
 

@@ -207,6 +207,26 @@ fn events_after_an_early_run_of_the_trigger_are_still_ordered() {
 }
 
 #[test]
+fn the_printed_sql_runs_after_an_append_with_a_key_and_leaves_the_trigger_for_the_commit() {
+    for table in ["", layout()] {
+        let mut world = shop(table);
+        world.sql("create table notes (id int unique initially deferred)");
+        let printed = world.outboxd(&["init", "--print"]).stdout;
+        let has_run = "select current_setting('outboxd.ordered_' || 'event_outbox'::regclass::oid, true)";
+        let mut migration = world.client.transaction().unwrap();
+        migration
+            .batch_execute(&format!("insert into notes values (1), (1); {} {printed}", append("a", "k")))
+            .unwrap();
+
+        let before: Option<String> = migration.query_one(has_run, &[]).unwrap().get(0);
+        let two = "select outbox_append('t', '{}', 'k') from generate_series(1, 2); delete from notes";
+        migration.batch_execute(two).unwrap();
+        assert_eq!(migration.query_one(has_run, &[]).unwrap().get::<_, Option<String>>(0), before);
+        migration.commit().unwrap();
+    }
+}
+
+#[test]
 fn the_type_of_the_status_can_be_changed_beside_the_trigger() {
     let mut world = shop(&own_table("serial primary key"));
     world.sql("alter table event_outbox alter status type text");
