@@ -59,12 +59,15 @@ begin
         end if;
     end if;
 
+    -- Each statement leaves out the PUBLISHED rows, so that it locks none of their partitions.
     -- A row that is published moves to another partition, which fails the statement that waits for its lock. The next
-    -- statement sees the moved row, unless the transaction keeps its first snapshot.
+    -- statement no longer finds the row, unless the transaction keeps its first snapshot.
     if is_partitioned and current_setting('transaction_isolation') like 'read %' then
         for attempt in 1..10 loop
             begin
-                perform from {table} as stored where stored.event_id = event_id::varchar for no key update;
+                perform from {table} as stored
+                where stored.event_id = event_id::varchar and status <> 'PUBLISHED'
+                for no key update;
                 exit;
             exception when serialization_failure then
                 null;
@@ -82,7 +85,7 @@ begin
                 and (octet_length(last_error) > 0 and last_retried_at between '1971-01-01' and available_at) is not true
                 as awaits_schedule
         from {table} as stored
-        where stored.event_id = event_id::varchar
+        where stored.event_id = event_id::varchar and status <> 'PUBLISHED'
         for no key update
     loop
         is_marked := event.status::text in ('SKIPPED', 'EXPIRED') and event.has_mark;
@@ -107,7 +110,7 @@ begin
             perform set_config('search_path', usual_path, true);
             update {table}
             set status = event.status, available_at = event.available_at, last_retried_at = event.last_retried_at, last_error = new_error
-            where tableoid = event.tableoid and ctid = event.ctid
+            where tableoid = event.tableoid and ctid = event.ctid and status operator(pg_catalog.<>) 'PUBLISHED'
             returning status into event.status;
             set local search_path = pg_catalog, pg_temp;
         end if;

@@ -192,6 +192,33 @@ fn a_cancel_waits_for_the_relay_that_is_sending_the_event() {
 }
 
 #[test]
+fn a_cancel_locks_no_partition_of_published_events() {
+    let mut world = with_table(layout());
+    let mut writer = writer(&mut world);
+    world.sql("select outbox_append('t', '{}', event_id => n::text) from generate_series(1, 8) as n");
+    world.sql("begin; lock table outbox_history.event_outbox_published");
+    writer.batch_execute("set lock_timeout = '5s'").unwrap();
+    // The server plans a statement anew for its first five runs, and may then keep a plan.
+    assert!((1..=8).all(|id| cancels(&mut writer, &id.to_string())));
+}
+
+#[test]
+fn a_cancel_does_not_read_the_backlog_through_an_index_of_the_user() {
+    let mut world = World::new();
+    world.sql(
+        "create index own on event_outbox (created_at) where status <> 'PUBLISHED';
+         insert into event_outbox (event_id, event_type, payload, status)
+         select -n, 't', '{}', 'PUBLISHED' from generate_series(1, 2000) as n;
+         analyze event_outbox;
+         select outbox_append('t', '{}', event_id => n::text) from generate_series(1, 8) as n",
+    );
+    assert!((1..=8).all(|id| cancels(&mut world.client, &id.to_string())));
+    world.wait_for_statistics();
+    let sql = "select idx_scan from pg_stat_user_indexes where indexrelname = 'own'";
+    assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
+}
+
+#[test]
 fn the_manuals_move_of_a_reminder_does_not_deadlock_with_its_cancel() {
     let printed = |heading| manual::blocks_under(include_str!("../../../../docs/scheduling.md"), heading)[0];
     let mut world = World::new();
