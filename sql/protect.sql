@@ -101,6 +101,34 @@ if is_new then
     alter table {table} alter payload set statistics 0;
 end if;
 
+-- part: revoke_triggers
+-- Yields the statement that takes TRIGGER and REFERENCES from all roles but the owner, on the table with the oid {column} and
+-- on its partitions. Yields null if no such role has them. They let a role attach its own code to updates of the table, which
+-- outboxd's functions run as the table's owner.
+(
+    select 'revoke trigger, references on ' || string_agg(distinct member.oid::regclass::text, ', ')
+        || ' from ' || string_agg(distinct case grantee when 0 then 'public' else grantee::regrole::text end, ', ') || ' cascade'
+    from pg_class as member
+    cross join lateral (
+        select member.relacl union all select attacl from pg_attribute where attrelid = member.oid and not attisdropped
+    ) as lists (acl)
+    cross join aclexplode(acl)
+    where member.oid = any({partition_tree {column}})
+        and privilege_type in ('TRIGGER', 'REFERENCES')
+        and grantee not in (member.relowner, (select relowner from pg_class where oid = {column}))
+)
+
+-- part: close_to_triggers
+-- Runs the statement of `revoke_triggers`, and says so. This is PL/pgSQL for {after} in the statement `replace`.
+declare
+    revoking constant text := {revoke_triggers outbox};
+begin
+if revoking is not null then
+    execute revoking;
+    raise warning using message = 'outboxd has run this, so that no role can have its code run as the table''s owner: ' || revoking;
+end if;
+end;
+
 -- name: exposed
 -- Returns PUBLIC and the visitors' roles that may use the table's rows, or null if there are none. A role is left out if
 -- row security is enabled and no policy admits the role. `is_open` is false if the roles may only append events, for

@@ -158,7 +158,9 @@ select
             join pg_attribute on attrelid = indrelid and attnum = any(indkey)
             where indrelid = relation and indisunique and attname = 'id'
         ) as has_lost_key,
-    {lacks_guard pg_class} as lacks_guard
+    {lacks_guard pg_class} as lacks_guard,
+    {revoke_triggers relation::oid} as revoke_triggers,
+    coalesce(pg_has_role(relowner, 'usage'), false) as is_owned
 from to_regclass($table) as relation
 left join pg_class on pg_class.oid = relation
 left join pg_namespace on pg_namespace.oid = relnamespace

@@ -305,6 +305,10 @@ pub(super) struct Relation {
     pub(super) has_lost_key: bool,
     /// This is true if a plain DROP TABLE would succeed, although the table is not the application's own.
     pub(super) lacks_guard: bool,
+    /// The statement that takes TRIGGER and REFERENCES from the roles other than the owner, if any has them.
+    pub(super) revoke_triggers: Option<String>,
+    /// This is true if the session's role has the privileges of the table's owner.
+    pub(super) is_owned: bool,
     unsupported: Option<String>,
 }
 
@@ -316,7 +320,8 @@ impl Relation {
         )?;
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
         Ok(from_row!(row => Self {
-            is_partitioned, has_autovacuum, rewrites_updates, has_lost_key, lacks_guard, unsupported; table
+            is_partitioned, has_autovacuum, rewrites_updates, has_lost_key, lacks_guard, revoke_triggers, is_owned,
+            unsupported; table
         }))
     }
 

@@ -207,7 +207,7 @@ pub(super) fn order_trigger(table: &TableName) -> String {
 /// Printing does not connect, so the SQL itself makes the checks that `installed.rs` and `order.rs` make for `init`.
 pub(super) fn printed(table: &TableName, time_zone: Option<&str>) -> String {
     let refusals = checks(&["{refuse_others}", "{refuse_obstacles}"], table);
-    let installation = checks(&["{install_order_trigger}"], table);
+    let installation = checks(&["{install_order_trigger}", "{close_to_triggers}"], table);
     let trigger = replacing(&[Function::Order], table, PayloadType::TEXT, [&refusals, &installation]);
 
     let mut before = vec!["{refuse_others}", "{require_text}"];

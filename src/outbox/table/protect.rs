@@ -1,4 +1,5 @@
-//! Keeps a table from being dropped by a generated migration, and from being open to the visitors of a web API.
+//! Keeps a table from being dropped by a generated migration, from being open to the visitors of a web API, and from
+//! getting the triggers of other roles.
 
 use postgres::Client;
 
@@ -57,7 +58,22 @@ pub(super) fn findings(
             Remedy::step("as the table's owner, run:", init_command(table)),
         ));
     }
+    if let Some(revoke) = &relation.revoke_triggers {
+        findings.push(Finding::warning(
+            item::GRANTS,
+            format!("a role that has TRIGGER or REFERENCES on table {table} can have its code run as the table's owner"),
+            Remedy::step("as the table's owner, run:", Command::Sql(revoke.clone())),
+        ));
+    }
     Ok(findings)
+}
+
+/// Takes TRIGGER and REFERENCES from all roles but the owner, if this role may. Returns true if it has done so.
+pub(super) fn close_to_triggers(client: &mut Client, relation: &Relation) -> QueryResult<bool> {
+    let (Some(revoke), true) = (&relation.revoke_triggers, relation.is_owned) else { return Ok(false) };
+    client.batch_execute(revoke)?;
+    log::warn!("init has run this, so that no role can have its code run as the table's owner: {revoke}");
+    Ok(true)
 }
 
 /// Returns the error for `outboxd alerts` if visitors may read, change or delete events. A dump and a new partition do

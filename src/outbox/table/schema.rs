@@ -63,7 +63,7 @@ pub enum Initialised {
     /// The table did not exist, and was created.
     Created,
     /// The table existed. `init` added missing columns, indexes, functions, the trigger or autovacuum parameters,
-    /// updated a function, or advanced the id sequence.
+    /// updated a function, advanced the id sequence, or protected the table.
     Completed,
     /// The table existed, and `init` changed nothing.
     Unchanged,
@@ -300,14 +300,22 @@ impl Init<'_, '_> {
             is_upgraded |= self.retry_on_lock_timeout(|client| upgrade(client, statement))?;
         }
         if !definition.exists() {
+            // Default privileges may have given other roles all privileges on the new table.
+            let created = self.retry_on_lock_timeout(|client| Relation::read(client, table))?;
+            self.retry_on_lock_timeout(|client| protect::close_to_triggers(client, &created))?;
             return Ok(Initialised::Created);
+        }
+        let mut is_changed = is_upgraded || !changes.is_empty();
+        // An application's every start must not undo a grant that the owner has made on purpose.
+        if is_changed || self.caller == Caller::Command {
+            is_changed |=
+                self.retry_on_lock_timeout(|client| protect::close_to_triggers(client, relation))?;
         }
 
         let pid =
             self.retry_on_lock_timeout(|client| client.row(sql::init::WAIT_LONG, values![])?.try_get("pid"))?;
         let _logging = wait::log_blockers(database.clone(), pid);
         self.retry_on_lock_timeout(|client| client.batch_execute(&ddl::named(ddl::VALIDATION, table)))?;
-        let mut is_changed = is_upgraded || !changes.is_empty();
         if !relation.has_autovacuum {
             // Every new partition lacks the autovacuum parameters. Setting them is optional, so that an application
             // whose role may not do so still starts.

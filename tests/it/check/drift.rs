@@ -109,8 +109,7 @@ mod slow {
             assert!(state == expected && text.contains(words), "{sql}: {text}");
             world.sql(fix.rsplit(": ").next().unwrap());
         }
-        let shut_out =
-            "grant all on event_outbox to web_anon; alter table event_outbox enable row level security";
+        let shut_out = "grant select, insert, update, delete on event_outbox to web_anon; alter table event_outbox enable row level security";
         for sql in ["", shut_out] {
             world.sql(sql);
             assert_eq!(Told::of(&world, &[]).document["warnings"], 0);

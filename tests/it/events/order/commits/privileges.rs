@@ -1,9 +1,13 @@
 //! The trigger's function runs as the table's owner. A writer needs no grant for it, and no role gains anything by it.
 
+use outboxd::outbox::init_with;
+use postgres::error::SqlState;
+
 use super::{append, listed, own_table, plain_race, race, shop, writer};
+use crate::events::append::upgrade::{COMMAND, PRINTED};
 use crate::harness::Servers;
 use crate::table::partitioned::layout;
-use crate::table::shapes::init;
+use crate::table::shapes::{complaints, init};
 use crate::world::World;
 
 /// Records each role that updates an event. Like many a user's trigger, it names a table without its schema.
@@ -44,6 +48,46 @@ fn a_new_owner_of_the_table_runs_no_code_as_the_owner_of_the_function() {
     world.sql(&format!("{NOTE_ROLE}; alter table event_outbox owner to pg_monitor"));
     plain_race(&mut world);
     assert_eq!(updating_roles(&mut world), [""; 0]);
+}
+
+#[test]
+fn a_role_with_all_privileges_cannot_attach_its_code_after_init_and_can_still_write() {
+    const TRIGGER: &str = "create trigger own before update on TABLE
+        for each row execute function suppress_redundant_updates_trigger()";
+    const REFERENCE: &str = "create table notes (event text references TABLE (event_id) on update cascade)";
+    for (table, stores_rows) in [("", "event_outbox"), (layout(), "event_outbox_unpublished")] {
+        for run_init in [COMMAND, PRINTED] {
+            let mut world = shop(table);
+            let role = world.create_role("select, insert, update, delete").name;
+            assert_eq!(complaints(&world), "");
+            world.sql(&format!(
+                "grant all on schema public to {role}; grant all on all tables in schema public to {role} with grant option;
+                grant references (event_id) on {stores_rows} to public;
+                set role {role}; grant trigger on {stores_rows} to pg_monitor; reset role"
+            ));
+            assert!(complaints(&world).contains("warning grants a role that has TRIGGER or REFERENCES"));
+            init_with(&world.settings()).unwrap();
+            assert_ne!(complaints(&world), "", "an application's start must leave a later grant alone");
+
+            run_init(&mut world).unwrap();
+            assert_eq!(complaints(&world), "");
+            for attach in [TRIGGER, REFERENCE] {
+                let sql = format!("set local role {role}; {}", attach.replace("TABLE", stores_rows));
+                let error = world.client.batch_execute(&sql).unwrap_err();
+                assert_eq!(error.code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE), "{error:?}");
+            }
+            world.sql(&format!("set local role {role}; {} delete from event_outbox", append("a", "k")));
+        }
+    }
+}
+
+#[test]
+fn init_says_that_it_takes_the_privilege_for_triggers_which_a_new_table_gets_by_default() {
+    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+    world.sql("alter default privileges grant all on tables to pg_monitor");
+    let said = init(&world, 0);
+    assert!(said.contains("revoke trigger, references on event_outbox from pg_monitor"), "{said}");
+    assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
 }
 
 #[test]
