@@ -171,12 +171,15 @@ where relation.oid in (select relid from {tree})
     )
 
 -- name: cascading_tools
--- Names the migration tools that drop a table which their models lack with CASCADE, and whose version table is in this
--- database. Returns null if there is none. Reads the catalog only.
-select string_agg(distinct tool, ' or ' order by tool)
+-- Lists the migration tools that drop a table which their models lack with CASCADE, and whose version table is in this
+-- database. `needs_schema` is true if the tool's recipe gives the outbox a schema of its own. Reads the catalog only.
+select tool, needs_schema
 from (
-    values ('Drizzle', null, '__drizzle_migrations'), ('MikroORM', null, 'mikro_orm_migrations'), ('Prisma', 'prisma_contract', 'marker')
-) as tools (tool, version_schema, version_table)
+    values
+        ('Drizzle', true, null, '__drizzle_migrations'),
+        ('MikroORM', true, null, 'mikro_orm_migrations'),
+        ('Prisma', false, 'prisma_contract', 'marker')
+) as tools (tool, needs_schema, version_schema, version_table)
 where exists (
     select
     from pg_class

@@ -2,23 +2,20 @@
 
 use super::exit::Exit;
 use super::print;
-use crate::config::{Database, TableName};
+use crate::config::Database;
 use crate::inbox;
-use crate::outbox::table::schema::{self, Applied, Caller};
+use crate::outbox::table::schema::{self, Caller};
 use crate::outbox::{self, Initialised};
 
 /// Creates the outbox table, or adds its missing parts. `notify` also adds the trigger that wakes up listening relays.
 pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
     let table = &database.table;
-    let mut applied = match schema::apply(database, notify, Caller::Command) {
+    let applied = match schema::apply(database, notify, Caller::Command) {
         Ok(applied) => applied,
         Err(error) => return print::failure(&error),
     };
     match applied.outcome {
-        Initialised::Created => {
-            print::line(format_args!("table {table} is created"));
-            warn_of_migration_tools(&mut applied, table);
-        }
+        Initialised::Created => print::line(format_args!("table {table} is created")),
         Initialised::Completed => print::line(format_args!("table {table} has what it lacked")),
         Initialised::Unchanged => print::line(format_args!("table {table} is complete already")),
     }
@@ -33,19 +30,6 @@ pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
         Err(error) => log::debug!("{error}"),
     }
     Exit::Done
-}
-
-/// The table's guard does not stop a tool that drops tables with CASCADE. The database does not show whether such a
-/// tool is set to leave the table alone, so only a new table gets this warning.
-fn warn_of_migration_tools(applied: &mut Applied, table: &TableName) {
-    match applied.cascading_tools() {
-        Ok(Some(tools)) => log::warn!(
-            "{tools} manages this database, and its next migration may drop table {table} with its unsent \
-             events: unless you have done so, protect the table as docs/stacks.md shows"
-        ),
-        Ok(None) => {}
-        Err(error) => log::debug!("{error}"),
-    }
 }
 
 /// Prints the SQL that creates the outbox table, without running it.

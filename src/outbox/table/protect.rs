@@ -6,10 +6,10 @@ use postgres::Client;
 use super::definition::Relation;
 use super::{QueryResult, ddl, init_command};
 use crate::config::TableName;
-use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::error::item;
 use crate::error::remedy::{Command, Remedy};
+use crate::error::{Error, Kind, Result};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, schema, values, with_parts};
 
@@ -43,6 +43,29 @@ pub(super) fn guard(table: &TableName) -> String {
     let statement = render(schema!("0019_guard"), &[("schema", "%s"), ("row_type", "%s")]);
     let block = with_parts(sql::protect::GUARD).replace("{statement}", &statement);
     ddl::named(&format!("{ABOUT_GUARD}{block}\n"), table)
+}
+
+/// Returns an error if a migration tool of this database would drop a new `table` in spite of its guard. Prisma can be
+/// told to leave the table alone, and the database does not show whether it was, so it causes only a warning.
+pub(super) fn cascading_tool(client: &mut Client, table: &TableName) -> QueryResult<Option<Error>> {
+    let has_own_schema = table.schema.as_ref().is_some_and(|schema| schema != "public");
+    for row in client.rows(sql::protect::CASCADING_TOOLS, values![])? {
+        let tool: &str = row.try_get("tool")?;
+        let danger = format!(
+            "{tool} manages this database, and its next migration may drop table {table} with its unsent events"
+        );
+        if !row.try_get("needs_schema")? {
+            log::warn!("{danger}: unless you have done so, protect the table as docs/stacks.md shows");
+        } else if !has_own_schema {
+            let remedy = format!(
+                "give the outbox a schema of its own, as the recipe for {tool} in docs/stacks.md shows; if you no \
+                 longer use {tool}, drop its table of migrations"
+            );
+            let error = Error::new(Kind::Configuration, format!("{danger}, so the table was not created"));
+            return Ok(Some(error.with_remedy(remedy)));
+        }
+    }
+    Ok(None)
 }
 
 pub(super) fn findings(

@@ -132,7 +132,8 @@ pub fn notify_sql(table: &TableName) -> String {
 /// # Errors
 /// Fails if the database cannot be reached or returns an error, if the connection goes through a pooler, or if the
 /// existing table is not an outbox. Also fails if the table has deadlines without a time zone and `time_zone` is not
-/// set, if the functions' names belong to another outbox, or if another session blocks `init` for over an hour.
+/// set, if the functions' names belong to another outbox, if Drizzle or MikroORM would drop a new table, or if another
+/// session blocks `init` for over an hour.
 pub fn init_with(settings: &Settings) -> Result<Initialised> {
     Ok(apply(&settings.database, false, Caller::Application)?.outcome)
 }
@@ -155,13 +156,6 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
-    /// Returns the names of this database's migration tools that can drop the table in spite of its guard.
-    pub(crate) fn cascading_tools(&mut self) -> Result<Option<String>> {
-        self.session.ask("looking for migration tools", |client| {
-            client.value(sql::protect::CASCADING_TOOLS, values![])
-        })
-    }
-
     /// Returns the findings of all checks of the table, for a relay on `database` with default settings.
     pub(crate) fn findings(self, database: &Database) -> Result<Vec<Finding>> {
         let Self { mut session, known, .. } = self;
@@ -271,6 +265,10 @@ impl Init<'_, '_> {
         if definition.exists() {
             findings = check::try_writes(self.connection, &definition, &relation)?;
             zones::require_known(self.connection, &definition, database, Age::Unlimited)?;
+        } else if let Some(error) =
+            self.retry_on_lock_timeout(|client| protect::cascading_tool(client, table))?
+        {
+            return Err(error);
         }
         Ok((definition, Checked { relation, findings, trigger }))
     }

@@ -386,30 +386,43 @@ fn catalogue(client: &mut Client, table: &str) -> Vec<String> {
 }
 
 #[test]
-fn init_warns_once_of_a_migration_tool_that_can_drop_the_new_table_in_spite_of_its_guard() {
-    for (version_table, tool) in [
-        ("alembic_version", None),
-        ("_prisma_migrations", None),
-        ("drizzle.__drizzle_migrations", Some("Drizzle")),
-        ("mikro_orm_migrations", Some("MikroORM")),
-        ("prisma_contract.marker", Some("Prisma")),
-        ("marker", None),
-        ("flyway_schema_history", None),
-    ] {
+fn init_creates_no_outbox_within_the_reach_of_a_tool_that_drops_it_in_spite_of_its_guard() {
+    for (version_table, tool) in
+        [("drizzle.__drizzle_migrations", "Drizzle"), ("mikro_orm_migrations", "MikroORM")]
+    {
         let database = Servers::shared().database();
-        database
-            .connect()
-            .batch_execute(&format!(
-                "create schema drizzle; create schema prisma_contract; create table {version_table} ()"
-            ))
-            .unwrap();
+        let mut client = database.connect();
+        client.batch_execute(&format!("create schema drizzle; create table {version_table} ()")).unwrap();
+        for table in ["event_outbox", "public.event_outbox"] {
+            let refused = outboxd_on(&database.url, &["init", "--table", table]);
+            let recipe = format!("the recipe for {tool}");
+            assert!(refused.code == Some(78) && refused.stderr.contains(&recipe), "{refused:?}");
+        }
+        assert!(client.batch_execute("table event_outbox").is_err());
+
+        let own_schema = outboxd_on(&database.url, &["init", "--table", "outbox.event_outbox"]);
+        assert_eq!((own_schema.code, own_schema.stderr.as_str()), (Some(0), ""));
+        client.batch_execute("drop schema outbox cascade").unwrap();
+        client.batch_execute(&outboxd_on(&database.url, &["init", "--print"]).stdout).unwrap();
+        let existing = outboxd_on(&database.url, &["init"]);
+        assert_eq!((existing.code, existing.stderr.as_str()), (Some(0), ""));
+    }
+}
+
+#[test]
+fn init_warns_once_of_prisma_8_and_of_no_tool_that_the_guard_stops() {
+    for version_table in
+        ["alembic_version", "_prisma_migrations", "prisma_contract.marker", "marker", "flyway_schema_history"]
+    {
+        let database = Servers::shared().database();
+        let sql = format!("create schema prisma_contract; create table {version_table} ()");
+        database.connect().batch_execute(&sql).unwrap();
         let first = outboxd_on(&database.url, &["init"]);
         assert_eq!((first.code, first.stdout.as_str()), (Some(0), "table event_outbox is created\n"));
-        match tool {
-            Some(tool) => {
-                assert!(first.stderr.contains(&format!("{tool} manages this database")), "{first:?}")
-            }
-            None => assert_eq!(first.stderr, ""),
+        if version_table == "prisma_contract.marker" {
+            assert!(first.stderr.contains("Prisma manages this database"), "{first:?}");
+        } else {
+            assert_eq!(first.stderr, "");
         }
         assert_eq!(outboxd_on(&database.url, &["init"]).stderr, "");
     }
