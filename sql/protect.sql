@@ -94,12 +94,67 @@ end loop;
 end
 $do$;
 
--- part: no_statistics
--- Keeps ANALYZE from copying payloads into pg_stats, where a secret would outlast its erasing. This is PL/pgSQL for `close`.
--- A table that has been in use is left alone, because it would keep its old samples for ever.
-if is_new then
-    alter table {table} alter payload set statistics 0;
+-- part: samples_payloads
+-- True if ANALYZE copies payloads of the table with the oid {column} into pg_stats, and `no_statistics` can end that. It cannot
+-- if anything but a default or NOT NULL depends on the column, or if the table's row type is stored or inherited.
+exists (
+    select
+    from pg_attribute
+    join pg_class as root on root.oid = attrelid
+    where attrelid = {column} and attname = 'payload' and coalesce(attstattarget, -1) = -1
+        and attinhcount = 0 and (root.relkind = 'p' or not root.relhassubclass)
+) and not exists (
+    select
+    from pg_attribute
+    join pg_type as row_type on row_type.oid = (select reltype from pg_class where oid = attrelid)
+    cross join lateral (
+        select
+        from pg_depend
+        where refclassid = 'pg_class'::regclass and refobjid = attrelid and refobjsubid = attnum
+            and not (classid = 'pg_attrdef'::regclass and deptype = 'a')
+            and not (classid = 'pg_constraint'::regclass and (select contype = 'n' from pg_constraint where oid = objid))
+        union all
+        select
+        from pg_depend
+        where refclassid = 'pg_type'::regclass and refobjid in (row_type.oid, row_type.typarray)
+            and deptype = 'n' and classid <> 'pg_proc'::regclass
+    ) as dependents
+    where attrelid = any({partition_tree {column}}) and attname = 'payload'
+)
+
+-- name: no_statistics
+-- Keeps ANALYZE from copying payloads into pg_stats, where a secret would outlast its erasing. Old samples would then stay
+-- for ever, so the column is given its own type again, which deletes them and rewrites no row. That also resets the
+-- column's storage and compression, which are put back.
+-- Locks: the table against readers and writers, for a moment.
+do $do$
+declare
+    outbox constant oid := to_regclass({table_name});
+begin
+if {samples_payloads outbox} then
+    execute (
+        select string_agg(statement, '; ' order by step)
+        from pg_attribute
+        join pg_type on pg_type.oid = atttypid
+        cross join lateral (
+            select 1, concat(
+                'alter table ', outbox::regclass, ' alter payload set statistics 0, alter payload type ',
+                format_type(atttypid, atttypmod), ' collate ' || nullif(attcollation, 0)::regcollation
+            )
+            where attrelid = outbox
+            union all
+            select 2, concat(
+                'alter table only ', attrelid::regclass, ' alter payload set storage ',
+                case attstorage when 'p' then 'plain' when 'e' then 'external' when 'm' then 'main' else 'extended' end,
+                ', alter payload set compression ', case attcompression when 'p' then 'pglz' when 'l' then 'lz4' else 'default' end
+            )
+            where attstorage <> typstorage or attcompression <> ''
+        ) as steps (step, statement)
+        where attrelid = any({partition_tree outbox}) and attname = 'payload'
+    );
 end if;
+end
+$do$;
 
 -- part: revoke_triggers
 -- Yields the statement that takes TRIGGER and REFERENCES from all roles but the owner, on the table with the oid {column} and

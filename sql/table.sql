@@ -159,6 +159,7 @@ select
             where indrelid = relation and indisunique and attname = 'id'
         ) as has_lost_key,
     {lacks_guard pg_class} as lacks_guard,
+    {samples_payloads relation::oid} as samples_payloads,
     {revoke_triggers relation::oid} as revoke_triggers,
     coalesce(pg_has_role(relowner, 'usage'), false) as is_owned
 from to_regclass($table) as relation

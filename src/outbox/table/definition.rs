@@ -305,6 +305,8 @@ pub(super) struct Relation {
     pub(super) has_lost_key: bool,
     /// This is true if a plain DROP TABLE would succeed, although the table is not the application's own.
     pub(super) lacks_guard: bool,
+    /// This is true if ANALYZE copies payloads into `pg_stats`, and `init` can end that.
+    pub(super) samples_payloads: bool,
     /// The statement that takes TRIGGER and REFERENCES from the roles other than the owner, if any has them.
     pub(super) revoke_triggers: Option<String>,
     /// This is true if the session's role has the privileges of the table's owner.
@@ -320,8 +322,8 @@ impl Relation {
         )?;
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
         Ok(from_row!(row => Self {
-            is_partitioned, has_autovacuum, rewrites_updates, has_lost_key, lacks_guard, revoke_triggers, is_owned,
-            unsupported; table
+            is_partitioned, has_autovacuum, rewrites_updates, has_lost_key, lacks_guard, samples_payloads,
+            revoke_triggers, is_owned, unsupported; table
         }))
     }
 

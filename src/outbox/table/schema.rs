@@ -107,6 +107,7 @@ fn create_table(table: &TableName) -> String {
     let parts = [
         ddl::named(ddl::COLUMNS, table),
         protect::close_new_outbox(table),
+        protect::no_statistics(table),
         protect::guard(table),
         ddl::named(ddl::VALIDATION, table),
         ddl::indexes_create(table),
@@ -285,9 +286,13 @@ impl Init<'_, '_> {
         if indexes.contains(&Index::Keys) && definition.column("ordering_key").is_some() {
             self.refuse_long_keys()?;
         }
-        let FunctionChanges { required, upgrades, refusal } =
+        let FunctionChanges { required, mut upgrades, refusal } =
             self.function_changes(definition, relation, trigger, database.time_zone.as_deref())?;
         let changes = [self.table_changes(definition, relation)?, required].concat();
+        // This statement waits for every reader, such as a dump, which an application's start must not do needlessly.
+        if relation.samples_payloads && (self.caller == Caller::Command || !definition.is_complete()) {
+            upgrades.push(protect::no_statistics(&relation.table));
+        }
 
         if !changes.is_empty() {
             // PostgreSQL runs the statements of one `batch_execute` in a single transaction.

@@ -146,25 +146,6 @@ fn a_secret_event_behind_a_blocked_key_expires_and_is_erased_at_its_deadline() {
 }
 
 #[test]
-fn the_statistics_of_a_new_table_hold_no_payload_and_those_of_an_old_one_are_still_replaced() {
-    let mut world = routed(World::new());
-    let has_token = |world: &mut World| {
-        world.sql("analyze event_outbox");
-        let sql = "select from pg_stats where tablename = 'event_outbox' and pg_stats::text like '%token%'";
-        !world.client.query(sql, &[]).unwrap().is_empty()
-    };
-    write(&mut world, "a", "WAITING", MARK, "null");
-    write(&mut world, "b", "WAITING", MARK, "null");
-    assert!(!has_token(&mut world));
-
-    world.sql("alter table event_outbox alter payload set statistics -1");
-    assert!(has_token(&mut world));
-    world.sql(&world.outboxd(&["init", "--print"]).stdout);
-    world.once(&[], 0);
-    assert!(!has_token(&mut world));
-}
-
-#[test]
 fn each_batch_reads_only_its_own_rows() {
     let mut world = routed(World::new());
     world.sql(&format!(

@@ -1,5 +1,5 @@
-//! A table that `init` or its printed SQL has created survives a generated migration, and is closed to the visitors of
-//! a web API.
+//! A table that `init` or its printed SQL has created survives a generated migration, is closed to the visitors of
+//! a web API, and keeps its payloads out of the statistics.
 
 use postgres::error::SqlState;
 
@@ -217,4 +217,77 @@ fn new_tables_are_closed_to_visitors_and_an_open_outbox_fails_check() {
     );
     assert!(!may(&mut world, "anon", "table outbox_history.later"));
     assert_eq!(complaints(&world), "");
+}
+
+fn write_tokens(world: &mut World) {
+    world.sql(
+        "insert into event_outbox (event_id, event_type, payload, status)
+         select gen_random_uuid(), 't', '\"token\"', 'WAITING' from generate_series(1, 3);
+         analyze event_outbox",
+    );
+}
+
+fn has_samples(world: &mut World) -> bool {
+    let sql = "select from pg_stats where tablename like 'event_outbox%' and attname = 'payload'";
+    !world.client.query(sql, &[]).unwrap().is_empty()
+}
+
+/// Returns all that `init` must keep of the payload's column, and the files of the table and its partitions.
+fn payload_definition(world: &mut World) -> String {
+    let sql = "select string_agg((relname, relfilenode, atttypid, atttypmod, attcollation, attstorage, attcompression,
+            attnotnull, atthasdef, attacl)::text, ' ' order by relname)
+        from pg_attribute join pg_class on oid = attrelid where attname = 'payload' and relkind in ('r', 'p')";
+    world.client.query_one(sql, &[]).unwrap().get(0)
+}
+
+#[test]
+fn init_takes_the_payloads_of_a_new_or_used_table_out_of_the_statistics_and_keeps_the_column_as_it_is() {
+    let tuned = format!(
+        "{OWN_TABLE}; alter table event_outbox alter payload type varchar(99) collate \"C\";
+        alter table event_outbox alter payload set storage external, alter payload set compression pglz,
+            alter payload set not null, alter payload set default '';
+        grant select (payload) on event_outbox to pg_monitor"
+    );
+    let partitioned =
+        format!("{} alter table event_outbox_unpublished alter payload set storage main", layout());
+    let jsonb = OWN_TABLE.replace("payload text", "payload jsonb");
+    for run_init in [COMMAND, PRINTED] {
+        let mut world = empty();
+        run_init(&mut world, &[]);
+        write_tokens(&mut world);
+        assert!(!has_samples(&mut world));
+
+        for table in [&tuned, &partitioned, &jsonb, &stored(TABLES[3])] {
+            let mut world = empty();
+            world.database.connect().batch_execute(table).unwrap();
+            write_tokens(&mut world);
+            let before = payload_definition(&mut world);
+            assert!(has_samples(&mut world));
+            run_init(&mut world, &[]);
+            write_tokens(&mut world);
+            assert_eq!((has_samples(&mut world), payload_definition(&mut world)), (false, before));
+        }
+    }
+}
+
+#[test]
+fn init_leaves_the_statistics_of_a_payload_that_the_user_relies_on() {
+    for used in [
+        "create index on event_outbox (payload)",
+        "create view payloads as select payload from event_outbox",
+        "alter table event_outbox add check (payload <> '')",
+        "alter table event_outbox add length int generated always as (length(payload)) stored",
+        "alter table event_outbox alter payload set statistics 500",
+        "create table history (events event_outbox[])",
+        "create table child () inherits (event_outbox); create view payloads as select payload from child",
+    ] {
+        let mut world = empty();
+        world.sql(&format!("{OWN_TABLE}; {used}"));
+        write_tokens(&mut world);
+        for run_init in [PRINTED, COMMAND] {
+            run_init(&mut world, &[]);
+        }
+        assert!(has_samples(&mut world), "{used}");
+        assert!(init(&world, 0).contains("complete already"), "{used}");
+    }
 }
