@@ -18,7 +18,7 @@ use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind};
 use crate::outbox::inspect::{Likeness, Peer, Peers, RelayFacts, StandBy};
 use crate::publisher::ConnectedNode;
-use crate::route::{Route, RouteTable};
+use crate::route::{Route, RouteTable, Unroutable};
 use crate::text;
 
 // These are the items of the alerts, and the labels of the metric `outboxd_other_relays`.
@@ -40,11 +40,18 @@ pub(crate) fn is_named(connected_to: &ConnectedNode) -> bool {
     !connected_to.cluster.is_empty() && !connected_to.cluster.contains('@')
 }
 
-/// Returns the text by which relays compare their routes. Other versions of outboxd compare it too, so its form must
-/// not change. Headers are left out, because they may name the relay's own host, or hold a secret.
+/// Returns the text by which relays compare their routes. The last release compares it too, so a change of its form
+/// causes a warning during each upgrade. Headers are left out, because they may name the relay's own host, or hold a
+/// secret.
 pub(crate) fn routes_fact(routing: &RouteTable) -> String {
     let describe = |route: &Route| {
-        json!([route.event_type.to_string(), route.exchange, route.routing_key.as_str(), route.body])
+        let Route { event_type, exchange, routing_key, body, .. } = route;
+        let mut facts =
+            vec![json!(event_type.to_string()), json!(exchange), json!(routing_key.as_str()), json!(body)];
+        if route.unroutable == Unroutable::Accept {
+            facts.push(json!("accept"));
+        }
+        Value::Array(facts)
     };
     let routes = routing.routes.iter().chain([&routing.fallback]).map(describe).collect();
     Value::Array(routes).to_string()

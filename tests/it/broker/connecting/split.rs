@@ -364,6 +364,18 @@ fn the_log_and_check_warn_only_if_a_running_relay_has_different_routes() {
 }
 
 #[test]
+fn a_relay_that_accepts_unroutable_events_has_other_routes_than_one_that_refuses_them() {
+    let mut world = World::new();
+    world.configure(&format!("{ROUTE}\nunroutable = 'accept'"));
+    world.insert("order.paid", "{}");
+    let relay = world.start(&[]);
+    world.wait_for_published_by(&relay, 1);
+    assert_eq!(warn_of_routes(&world), [false, false]);
+    world.configure(ROUTE);
+    assert_eq!(warn_of_routes(&world), [true, true]);
+}
+
+#[test]
 fn relays_with_different_routes_both_work_and_raise_an_alert_if_that_lasts() {
     let mut world = World::new();
     let other = resting(&world.database.url, &world.amqp_url);
