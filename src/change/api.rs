@@ -15,13 +15,16 @@ impl Outbox {
     /// future becomes WAITING instead, and keeps that time.
     ///
     /// A second call leaves the retried events alone until a relay has tried them again, except that a call by id and
-    /// without a rate makes them due at once. To exclude those that were published again in the meantime, set
-    /// [`published_until`](crate::outbox::Filter::published_until) to a time before the first call.
+    /// without a rate makes them due at once.
     ///
     /// After each batch, `should_continue` is called with the changes so far. If it returns false, the work stops.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
+    ///
+    /// Fails with [`Kind::Invalid`] if the filter selects PUBLISHED events, and has neither their ids nor both ends of
+    /// a period. Give [`published_until`](crate::outbox::Filter::published_until) a fixed time before the call, so that
+    /// a second call does not send the same events again.
     ///
     /// Fails with [`Kind::Unchanged`], after it has retried the others, if it has left a selected event. Such an event
     /// is locked, kept by the table, erased or past its deadline, or was named and is missing or does not match. The
@@ -33,6 +36,15 @@ impl Outbox {
         retry: &Retry,
         mut should_continue: impl FnMut(&Changes) -> bool,
     ) -> Result<Changes> {
+        if retry.filter.lacks_bounds() {
+            return Err(Error::new(
+                Kind::Invalid,
+                "this retry would send published events again without a bound",
+            )
+            .with_remedy(
+                "name the events, or set published_since, and published_until to a When::At in the past",
+            ));
+        }
         self.together(|outbox| change_all(outbox, Operation::Retry(retry.clone()), &mut should_continue))
     }
 

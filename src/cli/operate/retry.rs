@@ -15,7 +15,7 @@ use crate::cli::layout::Line;
 use crate::cli::print;
 use crate::error::Error;
 use crate::outbox::operate::RETRYABLE;
-use crate::outbox::{Changes, Deadline, Filter, Outbox, Retry, Status, When};
+use crate::outbox::{Changes, Deadline, Filter, Outbox, Retry, Status};
 use crate::text;
 
 const ABOUT_SKIPPED: &str = "\
@@ -164,16 +164,14 @@ fn check(filter: &Filter, matches: &ArgMatches, deadline: Deadline) -> Result<()
     )?;
     filter::refuse(filter, &RETRYABLE, "events of this status cannot be retried")?;
 
-    let has = |status| filter.statuses.contains(&status);
-    let is_futile = has(Status::Expired) && deadline == Deadline::Keep;
+    let is_futile = filter.statuses.contains(&Status::Expired) && deadline == Deadline::Keep;
     refuse_if(
         is_futile,
         "--status expired: these events would expire again; give --expires-in TIME or --no-deadline",
     )?;
 
-    let is_bounded = filter.published_since.is_some() && matches!(filter.published_until, Some(When::At(_)));
     refuse_if(
-        has(Status::Published) && !is_bounded && filter.events.is_empty(),
+        filter.lacks_bounds(),
         "--status published: name the events with --id, or give both --since and --until; --until must be a \
          fixed time in the past, such as 2026-01-31T12:00:00Z, \
          so that a second run does not send the same events again",

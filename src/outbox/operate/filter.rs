@@ -163,6 +163,13 @@ impl Filter {
         *self == Self::default()
     }
 
+    /// Returns true if a retry with this filter would send published events again each time that it runs, because the
+    /// filter has neither their ids nor a period with a fixed end.
+    pub(crate) fn lacks_bounds(&self) -> bool {
+        let has_period = self.published_since.is_some() && matches!(self.published_until, Some(When::At(_)));
+        self.statuses.contains(&Status::Published) && self.events.is_empty() && !has_period
+    }
+
     /// Returns a copy of this filter that keeps only the statuses in `taken`. If the filter names no status, the copy
     /// gets the command's default statuses, `usual`. Returns `None` if no status remains, so that no event can match.
     pub(super) fn within(&self, taken: &[Status], usual: &[Status]) -> Option<Self> {

@@ -64,6 +64,23 @@ fn a_filter_cannot_make_a_command_take_a_status_that_it_must_leave_alone() {
     }
 }
 
+#[test]
+fn a_retry_of_published_events_needs_their_ids_or_a_period_with_a_fixed_end() {
+    use outboxd::outbox::{Reference, When};
+
+    let mut world = World::new();
+    let rows = [(); 2].map(|()| write(&mut world, PUBLISHED));
+    let published = Filter { statuses: vec![Status::Published], ..Filter::default() };
+    let since = Filter { published_since: Some(When::At(std::time::UNIX_EPOCH)), ..published.clone() };
+    let until = |end| Filter { published_until: Some(end), ..since.clone() };
+    let retry = |filter| try_run(&world.database.url, Command::Retry, filter, |_| true);
+    for filter in [published.clone(), since.clone(), until(When::Ago(Duration::ZERO))] {
+        assert_eq!(retry(filter).unwrap_err().kind(), outboxd::error::Kind::Invalid);
+    }
+    assert_eq!(retry(Filter { events: vec![Reference::Row(rows[0])], ..published }).unwrap().changed, 1);
+    assert_eq!(retry(until(When::At(std::time::SystemTime::now()))).unwrap().changed, 1);
+}
+
 /// The row that the command takes first seems to be damaged. The callback for that row runs after the command has found
 /// the other row, and before it changes that row.
 #[test]
