@@ -3,34 +3,70 @@
 use std::thread;
 
 use postgres::error::SqlState;
+use postgres::{Client, NoTls, SimpleQueryMessage};
 
 use super::faq::with_each_layout;
-use crate::harness::{manual, wait_until};
+use crate::harness::{Proc, manual, wait_until};
 use crate::world::{DEADLINE, World};
 
 const PAGE: &str = include_str!("../../../docs/erase.md");
+const NONE: [&str; 0] = [];
 
-/// Returns the statement that finds the events by a header, and the one that finds them by the payload.
-fn deletes() -> Vec<&'static str> {
+/// Returns the recipe that finds the events by a header, and the one that finds them by the payload.
+fn recipes() -> Vec<&'static str> {
     manual::blocks_under(PAGE, "2. Delete the events")
 }
 
-/// Writes one event of each status for a customer, a delayed one, and a secret one.
-fn write_events(world: &mut World, queue: &str, customer: u32) {
-    let named = format!(r#" {{"customer": {customer}}}"#);
-    for status in ["PUBLISHED", "EXPIRED", "SKIPPED", "WAITING", "FAILED", "DEAD"] {
-        let published_at = if status == "PUBLISHED" { "now()" } else { "null" };
-        let values = format!("'{named}', '{status}', {published_at}");
-        world.insert_with(queue, &named, "headers, status, published_at", &values);
+fn purger(world: &World) -> Client {
+    Client::connect(&world.database.url_as("outbox_purger"), NoTls).unwrap()
+}
+
+/// Runs a recipe, and returns the ids of the events that it shows as left, sorted.
+fn erase(mut purger: Client, recipe: &str) -> Result<Vec<String>, postgres::Error> {
+    let mut left = Vec::new();
+    for message in purger.simple_query(recipe)? {
+        if let SimpleQueryMessage::Row(row) = message {
+            left.push(row.get("event_id").unwrap().to_owned());
+        }
     }
-    let reminder = manual::block(PAGE, "sql").replace(": 3", &format!(": {customer}"));
-    world.sql(&reminder.replace("order.reminder", queue));
-    world.insert_with(
-        queue,
-        &named,
-        "headers",
-        &format!(r#"'{named}'::jsonb || '{{"x-outboxd-secret": true}}'"#),
-    );
+    left.sort();
+    Ok(left)
+}
+
+/// Appends an event that names the customer in its header and its payload.
+fn append(world: &mut World, event_id: &str, event_type: &str, customer: u32) {
+    let named = format!(r#" {{"customer": {customer}}}"#);
+    world.sql(&format!(
+        "select outbox_append('{event_type}', '{named}', headers => '{named}', event_id => '{event_id}')"
+    ));
+}
+
+fn change(world: &mut World, event_id: &str, assignments: &str) {
+    world.sql(&format!("update event_outbox set {assignments} where event_id = '{event_id}'"));
+}
+
+/// Writes a finished event of each status for a customer, the printed reminder, and reminders whose time has come.
+fn write_needless_events(world: &mut World, customer: u32) {
+    world.sql(&manual::block(PAGE, "sql").replace(": 3", &format!(": {customer}")));
+    for (event_type, statuses) in [
+        ("order.paid", ["PUBLISHED", "EXPIRED", "SKIPPED"]),
+        ("order.reminder", ["WAITING", "FAILED", "DEAD"]),
+    ] {
+        for status in statuses {
+            let event_id = format!("{customer}-{status}");
+            let published_at = if status == "PUBLISHED" { "now()" } else { "null" };
+            append(world, &event_id, event_type, customer);
+            change(world, &event_id, &format!("status = '{status}', published_at = {published_at}"));
+        }
+    }
+}
+
+/// Starts a relay, and holds it between the broker's confirm and its record of that confirm.
+fn hold_a_send(world: &mut World, queue: &str) -> Proc {
+    world.hold_settles();
+    let relay = world.start(&["--min-age", "0s", "--routing-key", queue]);
+    world.wait_for_held_settle();
+    relay
 }
 
 /// These tests start several servers.
@@ -38,50 +74,98 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_purger_erases_every_event_of_one_customer_and_no_other() {
+    fn one_run_erases_the_finished_events_and_the_reminders_of_one_customer_and_no_other() {
         with_each_layout(|world| {
-            for delete in deletes() {
-                let queue = world.queue();
+            for recipe in recipes() {
                 world.sql("truncate event_outbox");
-                write_events(world, &queue, 3);
-                write_events(world, &queue, 33);
-                world.insert(&queue, "no JSON");
-                world.sql(&format!("set role outbox_purger; {delete} reset role"));
-                assert_eq!(world.client.query("select from event_outbox", &[]).unwrap().len(), 9);
+                write_needless_events(world, 3);
+                write_needless_events(world, 33);
+                world.insert("order.paid", "no JSON");
+                assert_eq!(erase(purger(world), recipe).unwrap(), NONE);
+
+                let sql = "select count(*), count(*) filter (where payload like '%33%') from event_outbox";
+                let kept = world.client.query_one(sql, &[]).unwrap();
+                assert_eq!((kept.get(0), kept.get(1)), (8_i64, 7_i64));
+            }
+        });
+    }
+
+    /// The erasure once deleted a cancellation before billing had it, so billing went on charging.
+    #[test]
+    fn an_unsent_event_is_shown_and_is_erased_only_after_it_has_finished() {
+        let unsent = [
+            ("backing-off", "status = 'FAILED', fail_count = 1, available_at = now() + '10 minutes'"),
+            ("dead", "status = 'DEAD', fail_count = 3"),
+            ("delayed-briefly", "available_at = now() + '5 seconds'"),
+            ("delayed-long", "available_at = now() + '20 days'"),
+            ("new", "available_at = null"),
+            ("unconfirmed", "last_error = 'no confirm', available_at = now() + '10 minutes'"),
+        ];
+        let event_ids = unsent.map(|(event_id, _)| event_id);
+        with_each_layout(|world| {
+            for recipe in recipes() {
+                let queue = world.queue();
+                for (event_id, assignments) in unsent {
+                    append(world, event_id, "subscription.cancelled", 3);
+                    change(world, event_id, assignments);
+                }
+                write_needless_events(world, 3);
+                assert_eq!(erase(purger(world), recipe).unwrap(), event_ids);
 
                 world.sql("update event_outbox set available_at = null");
-                world.once(&["--min-age", "0s"], 0);
-                let messages = world.broker.drain_ready(&queue);
-                let of_other = messages.iter().filter(|message| message.text().contains("33")).count();
-                assert_eq!((messages.len(), of_other), (5, 4));
+                world.once(&["--min-age", "0s", "--routing-key", &queue], 0);
+                assert_eq!(erase(purger(world), recipe).unwrap(), ["dead"]);
+
+                assert_eq!(world.outboxd(&["retry", "--id", "event:dead"]).code, Some(0));
+                world.once(&["--min-age", "0s", "--routing-key", &queue], 0);
+                assert_eq!(erase(purger(world), recipe).unwrap(), NONE);
+
+                let mut arrivals = world.arrivals(&queue);
+                arrivals.sort();
+                assert_eq!(arrivals, event_ids);
+                assert!(world.client.query("select from event_outbox", &[]).unwrap().is_empty());
             }
         });
     }
 
     #[test]
-    fn an_event_that_is_being_sent_arrives_and_is_then_deleted() {
+    fn an_event_that_is_being_sent_is_left_for_the_next_run() {
         with_each_layout(|world| {
             let queue = world.queue();
-            world.insert_with(&queue, "{}", "headers", r#"'{"customer": 3}'"#);
-            world.hold_settles();
-            let _relay = world.start(&["--min-age", "0s"]);
-            world.wait_for_held_settle();
+            append(world, "cancellation", "subscription.cancelled", 3);
+            let _relay = hold_a_send(world, &queue);
+            world.sql("alter role outbox_purger set lock_timeout = '1s'");
+            for recipe in recipes() {
+                assert_eq!(erase(purger(world), recipe).unwrap(), ["cancellation"]);
+            }
 
-            let mut purger = world.database.connect();
-            let deleting = thread::spawn(move || purger.batch_execute(deletes()[0]));
+            world.release_settles();
+            world.wait_for_published(1);
+            assert_eq!(erase(purger(world), recipes()[0]).unwrap(), NONE);
+            assert_eq!((world.arrivals(&queue).len(), world.published()), (1, 0));
+        });
+    }
+
+    #[test]
+    fn a_reminder_that_is_being_sent_arrives_and_is_then_deleted() {
+        with_each_layout(|world| {
+            let queue = world.queue();
+            append(world, "reminder", "order.reminder", 3);
+            let _relay = hold_a_send(world, &queue);
+
+            let session = purger(world);
+            let erasing = thread::spawn(move || erase(session, recipes()[0]));
             let waits = "select from pg_stat_activity where wait_event = 'transactionid'";
             wait_until("the delete waits", DEADLINE, || world.client.query(waits, &[]).unwrap().pop());
             world.release_settles();
+            let mut left = erasing.join().unwrap();
+
             let is_partitioned = "select relkind = 'p' from pg_class where relname = 'event_outbox'";
             if world.client.query_one(is_partitioned, &[]).unwrap().get(0) {
-                assert_eq!(
-                    deleting.join().unwrap().unwrap_err().code(),
-                    Some(&SqlState::T_R_SERIALIZATION_FAILURE)
-                );
-                world.sql(deletes()[0]);
-            } else {
-                deleting.join().unwrap().unwrap();
+                assert_eq!(left.unwrap_err().code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
+                left = erase(purger(world), recipes()[0]);
             }
+            assert_eq!(left.unwrap(), NONE);
             assert_eq!((world.arrivals(&queue).len(), world.published()), (1, 0));
         });
     }
