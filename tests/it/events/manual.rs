@@ -148,3 +148,80 @@ fn the_printed_triggers_append_an_event_for_each_new_order_and_each_new_status()
     ];
     assert_eq!(events(&mut world), expected);
 }
+
+/// Creates the table `orders` and the printed triggers, as a role that has only a writer's privilege on the outbox. Returns
+/// the name of a second role, which may place orders, and has no privilege on the outbox.
+fn announce_orders_of_a_visitor(world: &mut World, create_orders: &str) -> String {
+    let owner = world.create_role("insert").name;
+    let visitor = world.create_role("insert").name;
+    world
+        .sql(&format!("revoke all on event_outbox from {visitor}; grant create on schema public to {owner}"));
+    world.sql(&format!("set role {owner}; {create_orders}; grant insert (id) on orders to {visitor}"));
+    world.sql(manual::blocks_under(EVENTS, "Append from a trigger")[0]);
+    world.sql("reset role");
+    visitor
+}
+
+const NEW_ORDERS: &str = "create table orders (id serial, status text default 'created')";
+const ORDER_7_CREATED: &str = r#"order-7 order.created {"order": 7}"#;
+
+/// The recipe once made such a role a writer, which could then forge and cancel any event.
+#[test]
+fn the_printed_triggers_announce_the_order_of_a_role_that_can_neither_append_nor_cancel() {
+    let partitioned =
+        format!("{NEW_ORDERS} partition by range (id); create table rest partition of orders default");
+    for create_orders in [NEW_ORDERS, &partitioned] {
+        let mut world = World::new();
+        assert_eq!(world.outboxd(&["init", "--notify"]).code, Some(0));
+        let visitor = announce_orders_of_a_visitor(&mut world, create_orders);
+        world.sql(&format!("set role {visitor}; insert into orders values (7)"));
+        for forbidden in ["select outbox_append('order.paid', '{}')", "select outbox_cancel('any')"] {
+            let error = world.client.batch_execute(forbidden).unwrap_err();
+            assert_eq!(error.code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE), "{forbidden}");
+        }
+        world.sql("reset role");
+        assert_eq!(events(&mut world), [ORDER_7_CREATED]);
+    }
+}
+
+#[test]
+fn the_printed_trigger_function_appends_nothing_for_another_roles_table() {
+    let mut world = World::new();
+    let visitor = announce_orders_of_a_visitor(&mut world, NEW_ORDERS);
+    world.sql(&format!(
+        "set role {visitor};
+        create temporary table orders (id int, status text);
+        create trigger own after insert on pg_temp.orders for each row execute function announce_order()"
+    ));
+    let error = world.client.batch_execute("insert into pg_temp.orders values (7, 'paid')").unwrap_err();
+    assert_eq!(error.code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE));
+
+    world.sql("insert into public.orders values (7); reset role");
+    assert_eq!(events(&mut world), [ORDER_7_CREATED]);
+}
+
+/// A function with the exact types of a call's arguments is preferred to PostgreSQL's, from any schema of the search path.
+#[test]
+fn the_printed_trigger_function_calls_no_function_of_another_role() {
+    let mut world = World::new();
+    let visitor = announce_orders_of_a_visitor(&mut world, NEW_ORDERS);
+    world.sql(&format!(
+        "grant create on schema public to {visitor};
+        set role {visitor};
+        create function jsonb_build_object(text, int) returns jsonb language sql return '{{}}'::jsonb;
+        insert into orders values (7);
+        reset role"
+    ));
+    assert_eq!(events(&mut world), [ORDER_7_CREATED]);
+}
+
+#[test]
+fn beside_the_printed_triggers_returning_has_the_orders_id_and_lastval_has_the_events() {
+    let mut world = World::new();
+    world.sql(NEW_ORDERS);
+    world.sql("alter sequence orders_id_seq restart 7");
+    world.sql(manual::blocks_under(EVENTS, "Append from a trigger")[0]);
+    let returned = world.client.query_one("insert into orders default values returning id", &[]).unwrap();
+    let last = world.client.query_one("select lastval()", &[]).unwrap();
+    assert_eq!((returned.get(0), last.get(0)), (7_i32, 1_i64));
+}
