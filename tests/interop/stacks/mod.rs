@@ -2,6 +2,7 @@
 //! event. The step `write` of each application pays order 7 twice with equal calls, which a query cache would merge. It
 //! then pays order 8, and rolls that back.
 
+mod entity;
 mod order;
 mod project;
 pub mod roles;
@@ -78,11 +79,16 @@ fn writes_migrates_and_publishes(project: &Project, world: &mut World, table: &s
 }
 
 fn sqlalchemy(driver: &'static str) -> Project {
-    Project::new("SQLAlchemy and Alembic", "sqlalchemy").with("DRIVER", driver)
+    Project::of_recipes(&["SQLAlchemy and Alembic", "An entity in SQLAlchemy"], "sqlalchemy")
+        .with("DRIVER", driver)
+}
+
+fn django() -> Project {
+    Project::of_recipes(&["Django", "An entity in Django"], "django")
 }
 
 fn java(client: &'static str) -> Project {
-    Project::of_recipes(&["Liquibase", "Spring", "JPA"], "java").with("CLIENT", client)
+    Project::of_recipes(&["Liquibase", "Spring", "JPA", "An entity in JPA"], "java").with("CLIENT", client)
 }
 
 fn go(client: &'static str) -> Project {
@@ -137,7 +143,7 @@ fn the_typeorm_recipe_takes_an_event_to_the_broker() {
 
 #[test]
 fn the_django_recipe_takes_an_event_to_the_broker() {
-    takes_an_event_to_the_broker(&Project::new("Django", "django"), "event_outbox");
+    takes_an_event_to_the_broker(&django(), "event_outbox");
 }
 
 #[test]

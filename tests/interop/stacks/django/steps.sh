@@ -9,6 +9,10 @@ write() {
     python manage.py shell --command "import pay"
 }
 
+save_entities() {
+    python manage.py shell --command "import entities"
+}
+
 migrate_again() {
     echo '    note = models.TextField(null=True)' >> shop/models.py
     python manage.py makemigrations shop

@@ -16,9 +16,21 @@ create() {
 write() {
     case $CLIENT in
     spring) run SpringShop commons-logging spring3-core spring3-beans spring3-aop aopalliance spring3-jdbc spring3-transaction ;;
-    eclipselink) run JpaShop eclipselink eclipselink-jpa-2.1-spec org.eclipse.persistence.jpa.jpql ;;
+    *) run_with_jpa JpaShop ;;
+    esac
+}
+
+save_entities() {
+    run_with_jpa Entities
+}
+
+# run_with_jpa CLASS
+run_with_jpa() {
+    entities="Order.java OutboxEvent.java"
+    case $CLIENT in
+    eclipselink) run "$1" eclipselink eclipselink-jpa-2.1-spec org.eclipse.persistence.jpa.jpql ;;
     hibernate)
-        run JpaShop hibernate-core hibernate-entitymanager hibernate-commons-annotations geronimo-jpa_2.0_spec \
+        run "$1" hibernate-core hibernate-entitymanager hibernate-commons-annotations geronimo-jpa_2.0_spec \
             geronimo-jta-1.2-spec dom4j antlr javassist slf4j-api commons-collections3
         ;;
     esac
@@ -29,7 +41,7 @@ run() {
     class=$1
     shift
     libraries=$(printf '/usr/share/java/%s.jar:' postgresql "$@")
-    javac -proc:none -cp "$libraries." -d classes "$class.java"
+    javac -proc:none -cp "$libraries." -d classes "$class.java" $entities
     java --add-opens=java.base/java.lang=ALL-UNNAMED -cp "${libraries}classes" "$class" "$(jdbc_url "$DATABASE_URL")"
 }
 

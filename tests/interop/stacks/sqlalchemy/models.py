@@ -1,5 +1,10 @@
-from sqlalchemy import Integer, Text
+import uuid
+
+from sqlalchemy import BigInteger, Identity, Integer, Text
 from sqlalchemy.orm import DeclarativeBase, mapped_column
+
+
+# block 4
 
 
 class Base(DeclarativeBase):

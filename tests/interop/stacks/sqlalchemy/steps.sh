@@ -15,6 +15,10 @@ write_concurrently() {
     python writers.py
 }
 
+save_entities() {
+    python entities.py
+}
+
 migrate_again() {
     echo '    note = mapped_column(Text)' >> models.py
     alembic revision --autogenerate --message note

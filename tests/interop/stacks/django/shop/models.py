@@ -1,4 +1,9 @@
+import uuid
+
 from django.db import models
+
+
+# block 3
 
 
 class Order(models.Model):

@@ -1,0 +1,4 @@
+import java.util.UUID;
+import javax.persistence.*;
+
+// block 4
