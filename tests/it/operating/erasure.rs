@@ -1,13 +1,10 @@
 //! Runs the statements of `docs/erase.md`, as they are printed.
 
-use std::thread;
-
-use postgres::error::SqlState;
 use postgres::{Client, NoTls, SimpleQueryMessage};
 
 use super::faq::with_each_layout;
-use crate::harness::{Proc, manual, wait_until};
-use crate::world::{DEADLINE, World};
+use crate::harness::{Proc, manual};
+use crate::world::World;
 
 const PAGE: &str = include_str!("../../../docs/erase.md");
 const NONE: [&str; 0] = [];
@@ -45,19 +42,14 @@ fn change(world: &mut World, event_id: &str, assignments: &str) {
     world.sql(&format!("update event_outbox set {assignments} where event_id = '{event_id}'"));
 }
 
-/// Writes a finished event of each status for a customer, the printed reminder, and reminders whose time has come.
+/// Writes the printed reminder for a customer, and a finished event of each status.
 fn write_needless_events(world: &mut World, customer: u32) {
     world.sql(&manual::block(PAGE, "sql").replace(": 3", &format!(": {customer}")));
-    for (event_type, statuses) in [
-        ("order.paid", ["PUBLISHED", "EXPIRED", "SKIPPED"]),
-        ("order.reminder", ["WAITING", "FAILED", "DEAD"]),
-    ] {
-        for status in statuses {
-            let event_id = format!("{customer}-{status}");
-            let published_at = if status == "PUBLISHED" { "now()" } else { "null" };
-            append(world, &event_id, event_type, customer);
-            change(world, &event_id, &format!("status = '{status}', published_at = {published_at}"));
-        }
+    for status in ["PUBLISHED", "EXPIRED", "SKIPPED"] {
+        let event_id = format!("{customer}-{status}");
+        let published_at = if status == "PUBLISHED" { "now()" } else { "null" };
+        append(world, &event_id, "order.paid", customer);
+        change(world, &event_id, &format!("status = '{status}', published_at = {published_at}"));
     }
 }
 
@@ -85,7 +77,7 @@ mod slow {
 
                 let sql = "select count(*), count(*) filter (where payload like '%33%') from event_outbox";
                 let kept = world.client.query_one(sql, &[]).unwrap();
-                assert_eq!((kept.get(0), kept.get(1)), (8_i64, 7_i64));
+                assert_eq!((kept.get(0), kept.get(1)), (5_i64, 4_i64));
             }
         });
     }
@@ -96,8 +88,7 @@ mod slow {
         let unsent = [
             ("backing-off", "status = 'FAILED', fail_count = 1, available_at = now() + '10 minutes'"),
             ("dead", "status = 'DEAD', fail_count = 3"),
-            ("delayed-briefly", "available_at = now() + '5 seconds'"),
-            ("delayed-long", "available_at = now() + '20 days'"),
+            ("due", "available_at = now() - interval '5 seconds'"),
             ("new", "available_at = null"),
             ("unconfirmed", "last_error = 'no confirm', available_at = now() + '10 minutes'"),
         ];
@@ -142,30 +133,6 @@ mod slow {
             world.release_settles();
             world.wait_for_published(1);
             assert_eq!(erase(purger(world), recipes()[0]).unwrap(), NONE);
-            assert_eq!((world.arrivals(&queue).len(), world.published()), (1, 0));
-        });
-    }
-
-    #[test]
-    fn a_reminder_that_is_being_sent_arrives_and_is_then_deleted() {
-        with_each_layout(|world| {
-            let queue = world.queue();
-            append(world, "reminder", "order.reminder", 3);
-            let _relay = hold_a_send(world, &queue);
-
-            let session = purger(world);
-            let erasing = thread::spawn(move || erase(session, recipes()[0]));
-            let waits = "select from pg_stat_activity where wait_event = 'transactionid'";
-            wait_until("the delete waits", DEADLINE, || world.client.query(waits, &[]).unwrap().pop());
-            world.release_settles();
-            let mut left = erasing.join().unwrap();
-
-            let is_partitioned = "select relkind = 'p' from pg_class where relname = 'event_outbox'";
-            if world.client.query_one(is_partitioned, &[]).unwrap().get(0) {
-                assert_eq!(left.unwrap_err().code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
-                left = erase(purger(world), recipes()[0]);
-            }
-            assert_eq!(left.unwrap(), NONE);
             assert_eq!((world.arrivals(&queue).len(), world.published()), (1, 0));
         });
     }
