@@ -127,7 +127,9 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
         Status::Expired => Some("add --status expired, with --expires-in TIME or --no-deadline"),
         _ => None,
     };
-    let fields = json!({ "last_due_in_seconds": last_due, "scheduled": scheduled, "erased": erased, "cancelled": cancelled });
+    let fields = json!({
+        "last_due_in_seconds": last_due, "scheduled": scheduled, "erased": erased, "cancelled": cancelled
+    });
     let exit = retried.report(why_left, sentences, fields);
     if let Some(retention) = retried.performed.exceeded_retention {
         print::error(format_args!(

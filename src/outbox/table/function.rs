@@ -13,7 +13,7 @@ const BODY: &str = "$body$";
 
 /// These are the fingerprints of all bodies that a release has installed, as the SQL part `installed` computes them.
 /// Any other body is somebody's edit, and is never replaced. A new file in `sql/schema` needs its entry here.
-pub(super) const FINGERPRINTS: [&str; 10] = [
+pub(super) const FINGERPRINTS: [&str; 13] = [
     "773ef7aa9ee24772", // 0004_append
     "48c65aef0da0fa35", // 0006_notify
     "c8e75bbd803af088", // 0009_lock_keys
@@ -24,6 +24,9 @@ pub(super) const FINGERPRINTS: [&str; 10] = [
     "1c94c508c7b1a961", // 0021_append
     "09436e80d7dcb87d", // 0022_order_at_commit
     "560f718f1d6949a2", // 0023_cancel
+    "5827b6a5224a79de", // 0024_cancel
+    "e9284d03edf09fa2", // 0025_append
+    "c25fb461070ac743", // 0026_order_at_commit
 ];
 
 /// An SQL function that `init` creates in the table's schema.

@@ -67,7 +67,7 @@ fn the_printed_route_wraps_the_payload_as_the_page_says() {
     assert_eq!(message.headers["version"], AmqpValue::LongLongInt(2));
 }
 
-const ORDERS: &str = "create table orders (id int, status text)";
+const ORDERS: &str = "create table orders (id int, status text, reminder int)";
 
 #[test]
 fn the_printed_reminder_can_be_cancelled_or_moved() {

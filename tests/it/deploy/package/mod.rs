@@ -142,7 +142,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_upgrade_restarts_the_relays_unless_it_is_from_below_0_3_and_then_points_to_the_manual() {
+    fn an_upgrade_restarts_the_relays_unless_it_is_from_below_0_4_and_then_points_to_the_manual() {
         // The script finds a running systemd, and its calls of `systemctl` are only printed.
         let script =
             fs::read_to_string("packaging/debian/postinst").unwrap().replace("/run/systemd/system", "/");
@@ -152,8 +152,9 @@ mod slow {
             ("0.1.9", false, true),
             ("0.1.20", false, true),
             ("0.2.0", false, true),
-            ("0.3.0~rc1", true, false),
-            ("0.3.0", true, false),
+            ("0.3.0", false, true),
+            ("0.4.0~rc1", true, false),
+            ("0.4.0", true, false),
             ("0.10.0", true, false),
         ] {
             let said = succeeds(Command::new("sh").args(["-c", &script, "postinst", "configure", previous]));
