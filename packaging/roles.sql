@@ -1,10 +1,12 @@
 -- This script creates the roles of an outbox, and grants each what its work needs. It also creates the table in which a replay
--- records its progress. Run it as a superuser in the outbox's database, after `outboxd init`:
+-- records its progress. Run it as a superuser or an administrator in the outbox's database, after `outboxd init`:
 --
 --   psql URL -v table=event_outbox -f roles.sql
 --
 -- Write the table's name as in SQL, with its schema if necessary. The roles get no password, so give one to each that logs in.
--- The script can be run again. In a consumer's own database, it grants only the privileges on the inbox.
+-- Roles belong to the whole server, so a second database needs `-v prefix=staging_outbox`, which stands for `outbox` in their names.
+-- A consumer's own database takes the prefix of its outbox. There the script grants only the privileges on the inbox.
+-- The script can be run again.
 -- Each run takes the privilege to cancel events from PUBLIC and from the visitors of a web API, such as `authenticated`.
 
 \set ON_ERROR_STOP on
@@ -12,24 +14,43 @@
 \else
     \set table event_outbox
 \endif
+\set has_prefix :{?prefix}
+\if :has_prefix
+\else
+    \set prefix outbox
+\endif
 \set QUIET on
 
 begin;
 set local client_min_messages = warning;
 set local outboxd.roles_table = :'table';
+set local outboxd.roles_prefix = :'prefix';
+set local outboxd.roles_has_prefix = :'has_prefix';
 
 do $roles$
 declare
     outbox constant regclass := to_regclass(current_setting('outboxd.roles_table'));
     inbox constant regclass := to_regclass('event_inbox');
-    everybody constant text := 'outbox_relay, outbox_oncall, outbox_purger, outbox_writer';
+    inbox_purged constant regclass := to_regclass('event_inbox_purged');
+    prefix constant text := current_setting('outboxd.roles_prefix');
+    relay constant text := prefix || '_relay';
+    oncall constant text := prefix || '_oncall';
+    purger constant text := prefix || '_purger';
+    writer constant text := prefix || '_writer';
+    consumer constant text := prefix || '_consumer';
+    everybody constant text[] := array[relay, oncall, purger, writer, consumer];
+    outcome constant text := 'status, fail_count, available_at, expired_at, last_retried_at, published_at, last_error';
     -- Default privileges, such as Supabase's, can open a new table or function to the visitors of a web API.
     visitors constant text := (
         select concat_ws(', ', 'public', string_agg(rolname, ', '))
         from pg_roles
         where rolname in ('anon', 'anonymous', 'web_anon', 'authenticated')
     );
+    -- PostgreSQL only warns of a grant or a revoke that it does not make. So each is tested, and noted here if it has failed.
+    failed text[];
+    used record;
     ours record;
+    need record;
     replays text;
     name text;
 begin
@@ -39,111 +60,173 @@ begin
             current_database(), current_setting('outboxd.roles_table')
         );
     end if;
-    foreach name in array string_to_array(everybody || ', outbox_consumer', ', ') loop
+    -- Such names need no quotes, and fit into the name of a policy.
+    if prefix !~ '^[a-z_][a-z0-9_]{0,39}$' then
+        raise invalid_name using message = format(
+            'the prefix "%s" must have 1 to 40 lower-case letters, digits or underscores, and not begin with a digit', prefix
+        );
+    end if;
+
+    -- A login can use the privileges of its roles in every database of the server. Only an outbox grants the writer any.
+    select
+        string_agg(distinct datname, ', ') filter (where datname <> current_database()) as other_databases,
+        bool_and(datname <> current_database()) as only_elsewhere,
+        bool_and(datname <> current_database()) filter (where rolname = writer) as writes_only_elsewhere
+    into used
+    from pg_shdepend
+    join pg_database on pg_database.oid = dbid
+    join pg_roles on pg_roles.oid = refobjid
+    where rolname = any(everybody) and deptype in ('a', 'o'); -- The role has a privilege on an object, or owns it.
+    if outbox is not null and used.writes_only_elsewhere then
+        raise duplicate_object using
+            message = format('the roles %s_* belong to another outbox, and have privileges in database %s', prefix, used.other_databases),
+            hint = 'Give this outbox roles of its own, with another prefix, such as -v prefix=staging_outbox.';
+    end if;
+    if used.only_elsewhere and not current_setting('outboxd.roles_has_prefix')::boolean then
+        raise duplicate_object using
+            message = format('the roles outbox_* have privileges in database %s, so this database needs a prefix', used.other_databases),
+            hint = 'For an outbox and its consumer, add -v prefix=outbox. For another outbox or its consumer, add that outbox''s prefix.';
+    end if;
+
+    foreach name in array everybody loop
         if to_regrole(name) is null then
             execute format('create role %I login', name);
         end if;
     end loop;
 
-    -- A consumer records the events that it has handled, and an audit reads those records.
-    if inbox is not null then
-        execute format(
-            'grant usage on schema %s to outbox_consumer, outbox_relay, outbox_oncall',
-            (select relnamespace::regnamespace from pg_class where oid = inbox)
-        );
-        grant select, insert, delete, update (received_at) on event_inbox to outbox_consumer;
-        grant select, insert, update on event_inbox_purged to outbox_consumer;
-        grant select on event_inbox, event_inbox_purged to outbox_relay, outbox_oncall;
-    end if;
-    if outbox is null then
-        return;
-    end if;
+    if outbox is not null then
+        select relname, nspname, relrowsecurity, relowner::regrole as owner into ours
+        from pg_class
+        join pg_namespace on pg_namespace.oid = relnamespace
+        where pg_class.oid = outbox;
 
-    select relname, nspname, relrowsecurity, relowner::regrole as owner into ours
-    from pg_class
-    join pg_namespace on pg_namespace.oid = relnamespace
-    where pg_class.oid = outbox;
-    execute format('grant usage on schema %I to %s', ours.nspname, everybody);
-
-    -- The relay records the outcome of each event. The people on call change the same columns when they retry or skip one.
-    execute format(
-        'grant select, update (status, fail_count, available_at, expired_at, last_retried_at, published_at, last_error) '
-        'on %s to outbox_relay, outbox_oncall', outbox
-    );
-    -- The relay erases the payloads of secret events.
-    execute format('grant update (payload, headers) on %s to outbox_relay', outbox);
-    -- A purge deletes old events. Locking a row needs the privilege to update it. With `retention`, the relay purges too.
-    execute format('grant select, delete, update (last_error) on %s to outbox_purger', outbox);
-    grant outbox_purger to outbox_relay;
-
-    -- The application appends and cancels events. An ORM's insert also reads the ids.
-    execute format('grant insert, select (id, event_id) on %s to outbox_writer', outbox);
-    for name in
-        select oid::regprocedure
-        from (
-            values ('append', 'append'), ('append_bytes', 'bytes'), ('append_ordered', 'ordered'), ('lock_keys', 'lock_keys'),
-                ('cancel', 'cancel')
-        ) as functions (suffix, short_suffix)
-        join pg_proc on pronamespace = quote_ident(ours.nspname)::regnamespace and proname::text = case
-            when ours.relname = 'event_outbox' then 'outbox_' || suffix
-            when octet_length(ours.relname || '_' || suffix) <= 63 then ours.relname || '_' || suffix
-            -- A long name is cut, so that it has at most 63 bytes with its suffix.
-            else (
-                select max(left(ours.relname, n))
-                from generate_series(1, 63) as n
-                where octet_length(left(ours.relname, n) || '_' || short_suffix) <= 63
-            ) || '_' || short_suffix
-        end
-        where strpos(prosrc, '."' || replace(ours.relname, '"', '""') || '"') > 0
-    loop
-        if name like '%cancel%(text)' then
-            -- A dump without privileges lets every role execute that function again.
-            execute format('revoke execute on function %s from %s', name, visitors);
-            -- The function refuses a role to which row security applies. Such a role cancels through a SECURITY DEFINER
-            -- function of the application, and must then lack this privilege. Grant it yourself to a role with BYPASSRLS.
-            continue when ours.relrowsecurity;
+        -- With `retention`, the relay purges too. An administrator may be unable to repeat the grant of another.
+        if not pg_has_role(relay, purger, 'member') then
+            execute format('grant %I to %I', purger, relay);
         end if;
-        execute format('grant execute on function %s to outbox_writer', name);
-    end loop;
+        if not pg_has_role(oncall, 'pg_read_all_stats', 'member') then
+            begin
+                execute format('grant pg_read_all_stats to %I', oncall);
+            exception when insufficient_privilege then
+                raise warning '% did not get pg_read_all_stats, so outboxd status shows it less about long transactions', oncall;
+            end;
+        end if;
 
-    -- `outboxd check` reads the sequence of the row ids, and an insert into a serial column draws from it.
-    name := pg_get_serial_sequence(outbox::text, 'id');
-    if name is not null then
-        execute format('grant select on sequence %s to outbox_relay, outbox_oncall', name);
-        execute format('grant usage on sequence %s to outbox_writer', name);
+        -- The application appends and cancels events.
+        for name in
+            select oid::regprocedure
+            from (
+                values ('append', 'append'), ('append_bytes', 'bytes'), ('append_ordered', 'ordered'), ('lock_keys', 'lock_keys'),
+                    ('cancel', 'cancel')
+            ) as functions (suffix, short_suffix)
+            join pg_proc on pronamespace = quote_ident(ours.nspname)::regnamespace and proname::text = case
+                when ours.relname = 'event_outbox' then 'outbox_' || suffix
+                when octet_length(ours.relname || '_' || suffix) <= 63 then ours.relname || '_' || suffix
+                -- A long name is cut, so that it has at most 63 bytes with its suffix.
+                else (
+                    select max(left(ours.relname, n))
+                    from generate_series(1, 63) as n
+                    where octet_length(left(ours.relname, n) || '_' || short_suffix) <= 63
+                ) || '_' || short_suffix
+            end
+            where strpos(prosrc, '."' || replace(ours.relname, '"', '""') || '"') > 0
+        loop
+            if name like '%cancel%(text)' then
+                -- A dump without privileges lets every role execute that function again.
+                execute format('revoke execute on function %s from %s', name, visitors);
+                if has_function_privilege('public', name, 'execute') then
+                    failed := failed || format('revoke execute on function %s from %s', name, visitors);
+                end if;
+                -- The function refuses a role to which row security applies. Such a role cancels through a SECURITY DEFINER
+                -- function of the application, and must then lack this privilege. Grant it yourself to a role with BYPASSRLS.
+                continue when ours.relrowsecurity;
+            end if;
+            execute format('grant execute on function %s to %I', name, writer);
+            if not has_function_privilege(writer, name, 'execute') then
+                failed := failed || format('grant execute on function %s to %I', name, writer);
+            end if;
+        end loop;
+
+        -- `outboxd check` reads the sequence of the row ids, and an insert into a serial column draws from it.
+        -- A column's own sequence has the table's owner, so these grants need no test.
+        name := pg_get_serial_sequence(outbox::text, 'id');
+        if name is not null then
+            execute format('grant select on sequence %s to %I, %I', name, relay, oncall);
+            execute format('grant usage on sequence %s to %I', name, writer);
+        end if;
+
+        -- outboxd cuts the table's name too, because PostgreSQL allows a name only 63 bytes.
+        name := ours.relname;
+        while octet_length(name) > 55 loop
+            name := left(name, -1);
+        end loop;
+        replays := format('%I.%I', ours.nspname, name || '_replays');
+        if to_regclass(replays) is null then
+            execute format($sql$
+                create table if not exists %s (
+                    vhost     text        not null,
+                    queue     text        not null,
+                    selection text        not null, -- a hash of what the replay was asked to send
+                    began_at  timestamptz not null,
+                    after_id  bigint,               -- done up to this row
+                    last_id   bigint      not null, -- ends with this row
+                    refused   bigint      not null,
+                    held_back bigint      not null,
+                    held_keys text[]      not null, -- the ordering keys of refused events
+                    primary key (vhost, queue, selection)
+                )
+            $sql$, replays);
+            execute format('alter table %s owner to %s', replays, ours.owner);
+            execute format('revoke all on %s from %s', replays, visitors);
+        end if;
     end if;
 
-    -- outboxd cuts the table's name too, because PostgreSQL allows a name only 63 bytes.
-    name := ours.relname;
-    while octet_length(name) > 55 loop
-        name := left(name, -1);
+    for need in
+        select
+            relation, role, privileges, relnamespace as schema,
+            array(select command from unnest('{select,insert,update,delete}'::text[]) as command where privileges ~ command) as commands
+        from (
+            values
+                -- The relay records the outcome of each event, and erases the payloads of secret events.
+                (outbox, array[relay], format('select, update (%s, payload, headers)', outcome)),
+                -- The people on call change the outcome when they retry or skip an event.
+                (outbox, array[oncall], format('select, update (%s)', outcome)),
+                -- A purge deletes old events. Locking a row needs the privilege to update it.
+                (outbox, array[purger], 'select, delete, update (last_error)'),
+                -- The application appends events. An ORM's insert also reads the ids.
+                (outbox, array[writer], 'insert, select (id, event_id)'),
+                (to_regclass(replays), array[relay, oncall], 'select, insert, update, delete'),
+                -- A consumer records the events that it has handled, and an audit reads those records.
+                (inbox, array[consumer], 'select, insert, delete, update (received_at)'),
+                (inbox_purged, array[consumer], 'select, insert, update'),
+                (inbox, array[relay, oncall], 'select'),
+                (inbox_purged, array[relay, oncall], 'select')
+        ) as needs (relation, roles, privileges)
+        cross join unnest(roles) as role
+        join pg_class on pg_class.oid = relation
+    loop
+        if has_schema_privilege(need.schema, 'usage with grant option') then
+            execute format('grant usage on schema %s to %I', need.schema::regnamespace, need.role);
+        elsif not has_schema_privilege(need.role, need.schema, 'usage') then
+            failed := failed || format('grant usage on schema %s to %I', need.schema::regnamespace, need.role);
+        end if;
+        execute format('grant %s on %s to %I', need.privileges, need.relation, need.role);
+        if not (
+            select bool_and(case command
+                when 'delete' then has_table_privilege(need.role, need.relation, command)
+                else has_any_column_privilege(need.role, need.relation, command)
+            end)
+            from unnest(need.commands) as command
+        ) then
+            failed := failed || format('grant %s on %s to %I', need.privileges, need.relation, need.role);
+        end if;
     end loop;
-    replays := format('%I.%I', ours.nspname, name || '_replays');
-    if to_regclass(replays) is null then
-        execute format($sql$
-            create table if not exists %s (
-                vhost     text        not null,
-                queue     text        not null,
-                selection text        not null, -- a hash of what the replay was asked to send
-                began_at  timestamptz not null,
-                after_id  bigint,               -- done up to this row
-                last_id   bigint      not null, -- ends with this row
-                refused   bigint      not null,
-                held_back bigint      not null,
-                held_keys text[]      not null, -- the ordering keys of refused events
-                primary key (vhost, queue, selection)
-            )
-        $sql$, replays);
-        execute format('alter table %s owner to %s', replays, ours.owner);
-        execute format('revoke all on %s from %s', replays, visitors);
-    end if;
-    execute format('grant select, insert, update, delete on %s to outbox_relay, outbox_oncall', replays);
 
-    begin
-        grant pg_read_all_stats to outbox_oncall;
-    exception when insufficient_privilege then
-        raise warning 'outbox_oncall did not get pg_read_all_stats, so outboxd status shows it less about long transactions';
-    end;
+    if failed is not null then
+        raise insufficient_privilege using
+            message = format('nothing was changed, because role %I cannot %s', current_user, array_to_string(failed, '; ')),
+            hint = 'Run the script as a superuser, or let the owners of these objects run those statements.';
+    end if;
 end
 $roles$;
 

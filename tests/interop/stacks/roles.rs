@@ -1,17 +1,15 @@
-//! The roles of `packaging/roles.sql`. The tests share a server, so each role's name ends with that of its database.
-
-use std::fs;
+//! The roles of `packaging/roles.sql`. The tests share a server, so each role's prefix is the name of its database.
 
 use crate::harness::{Database, Proc, search_path};
-use crate::world::{DEADLINE, World, temp_path};
+use crate::world::{DEADLINE, World};
 
-const SCRIPT: &str = include_str!("../../../packaging/roles.sql");
-const ROLES: [&str; 5] =
-    ["outbox_relay", "outbox_writer", "outbox_purger", "outbox_oncall", "outbox_consumer"];
+const JOBS: [&str; 5] = ["relay", "writer", "purger", "oncall", "consumer"];
 
 /// Gives each role in the text the name that it has for this database.
 pub fn rename(text: &str, database: &Database) -> String {
-    ROLES.iter().fold(text.to_owned(), |text, role| text.replace(role, &format!("{role}_{}", database.name)))
+    JOBS.iter().fold(text.to_owned(), |text, job| {
+        text.replace(&format!("outbox_{job}"), &format!("{}_{job}", database.name))
+    })
 }
 
 /// Returns the URL with which one of the manual's roles logs in.
@@ -21,19 +19,17 @@ pub fn url(role: &str, database: &Database) -> String {
 
 /// Creates the replays' table and the roles.
 pub fn create(world: &mut World, table: &str) {
-    run(&rename(SCRIPT, &world.database), &world.database, table);
+    run(&world.database, table, &world.database.name);
 }
 
 /// Creates the roles with their own names, for a test that has a server to itself.
 pub fn create_as_printed(database: &Database) {
-    run(SCRIPT, database, "event_outbox");
+    run(database, "event_outbox", "outbox");
 }
 
-fn run(script: &str, database: &Database, table: &str) {
-    let file = temp_path();
-    fs::write(&file, script).unwrap();
-    let arguments =
-        [&database.url, "--no-psqlrc", "-v", &format!("table={table}"), "-f", file.to_str().unwrap()];
+fn run(database: &Database, table: &str, prefix: &str) {
+    let (table, prefix) = (format!("table={table}"), format!("prefix={prefix}"));
+    let arguments = [&database.url, "--no-psqlrc", "-v", &table, "-v", &prefix, "-f", "packaging/roles.sql"];
     let output = Proc::run("psql", &arguments, &[("PATH", &search_path())], DEADLINE);
     assert_eq!(output.code, Some(0), "{output:?}");
 }
