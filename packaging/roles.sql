@@ -48,6 +48,7 @@ declare
     );
     -- PostgreSQL only warns of a grant or a revoke that it does not make. So each is tested, and noted here if it has failed.
     failed text[];
+    joined text[] := '{}';
     used record;
     ours record;
     need record;
@@ -87,6 +88,23 @@ begin
             message = format('the roles outbox_* have privileges in database %s, so this database needs a prefix', used.other_databases),
             hint = 'For an outbox and its consumer, add -v prefix=outbox. For another outbox or its consumer, add that outbox''s prefix.';
     end if;
+
+    -- An administrator who is no superuser grants as a member of the tables' owner. The membership ends before the commit,
+    -- because on RDS a member of a role with rds_iam can no longer log in with a password.
+    for name in select distinct pg_get_userbyid(relowner) from pg_class where oid in (outbox, inbox) loop
+        continue when pg_has_role(name, 'usage');
+        begin
+            execute format('grant %I to current_user', name);
+        exception when insufficient_privilege then
+            null;
+        end;
+        if not pg_has_role(name, 'usage') then
+            raise insufficient_privilege using
+                message = format('role %I cannot get the privileges of role %I, which owns the tables', current_user, name),
+                hint = format('Run the script as a superuser, or as the administrator who has created role %I.', name);
+        end if;
+        joined := joined || name;
+    end loop;
 
     foreach name in array everybody loop
         if to_regrole(name) is null then
@@ -227,6 +245,9 @@ begin
             message = format('nothing was changed, because role %I cannot %s', current_user, array_to_string(failed, '; ')),
             hint = 'Run the script as a superuser, or let the owners of these objects run those statements.';
     end if;
+    foreach name in array joined loop
+        execute format('revoke %I from current_user', name);
+    end loop;
 end
 $roles$;
 
