@@ -23,6 +23,8 @@
 
 begin;
 set local client_min_messages = warning;
+-- A change of a policy locks its table, and the application's statements queue behind the wait for that lock.
+set local lock_timeout = '2s';
 set local outboxd.roles_table = :'table';
 set local outboxd.roles_prefix = :'prefix';
 set local outboxd.roles_has_prefix = :'has_prefix';
@@ -48,10 +50,12 @@ declare
     );
     -- PostgreSQL only warns of a grant or a revoke that it does not make. So each is tested, and noted here if it has failed.
     failed text[];
+    shut_out text[];
     joined text[] := '{}';
     used record;
     ours record;
     need record;
+    policies record;
     replays text;
     name text;
 begin
@@ -201,7 +205,7 @@ begin
 
     for need in
         select
-            relation, role, privileges, relnamespace as schema,
+            relation, role, privileges, relnamespace as schema, relrowsecurity, 'outboxd_roles_' || role as policy,
             array(select command from unnest('{select,insert,update,delete}'::text[]) as command where privileges ~ command) as commands
         from (
             values
@@ -238,6 +242,53 @@ begin
         ) then
             failed := failed || format('grant %s on %s to %I', need.privileges, need.relation, need.role);
         end if;
+        continue when not need.relrowsecurity;
+
+        -- Under row security, a role needs a policy too.
+        with policy as (
+            select *, is_open and polname ^@ 'outboxd_roles_' as is_scripts
+            from pg_policy
+            cross join lateral (
+                select polpermissive and polwithcheck is null and pg_get_expr(polqual, polrelid) is not distinct from 'true' as is_open
+            ) as judged
+            where polrelid = need.relation
+        )
+        select
+            -- A policy that `outboxd check` has advised is no more the user's than the script's are.
+            exists (select from policy where not (is_open and polname ^@ 'outboxd')) as has_users,
+            exists (select from policy where is_scripts and polname = need.policy) as has_scripts,
+            case
+                when (select rolbypassrls from pg_roles where rolname = need.role) then true
+                -- Tenants use these two roles as members, so the policy of any member serves. A refused insert is an error.
+                when need.role in (writer, consumer) then exists (
+                    select
+                    from policy, unnest(polroles) as named, pg_roles as member
+                    where polpermissive and not is_scripts and polcmd in ('*', 'a')
+                        and not member.rolsuper and pg_has_role(member.oid, need.role, 'usage')
+                        and (named = 0 or pg_has_role(member.oid, named, 'usage'))
+                )
+                -- The other roles would just find no rows. A condition that is meant for others, such as tenants, does not serve them.
+                else need.commands <@ array(
+                    select command
+                    from policy, unnest(polroles) as named,
+                        (values ('select', 'r'), ('insert', 'a'), ('update', 'w'), ('delete', 'd')) as commands (command, letter)
+                    where polpermissive and not is_scripts and polcmd::text in ('*', letter)
+                        and (named = to_regrole(need.role) or is_open and (named = 0 or pg_has_role(need.role, named, 'usage')))
+                )
+            end as admit_role
+        into policies;
+
+        -- Policies add up, so one that allows all rows would undo the user's. It stays until the role can do without it.
+        if not policies.has_users then
+            continue when policies.has_scripts;
+            execute format('create policy %I on %s to %I using (true)', need.policy, need.relation, need.role);
+            raise info 'created policy % on %, which allows all rows', need.policy, need.relation;
+        elsif not policies.admit_role then
+            shut_out := shut_out || format('%s on %s', need.role, need.relation);
+        elsif policies.has_scripts then
+            execute format('drop policy %I on %s', need.policy, need.relation);
+            raise info 'dropped policy % on %, because the table has policies of your own now', need.policy, need.relation;
+        end if;
     end loop;
 
     if failed is not null then
@@ -248,8 +299,26 @@ begin
     foreach name in array joined loop
         execute format('revoke %I from current_user', name);
     end loop;
+    perform set_config('outboxd.roles_shut_out', coalesce(array_to_string(shut_out, ', '), ''), true);
 end
 $roles$;
 
+-- The roles are committed even if some are shut out, because a policy can only name a role that exists.
+select current_setting('outboxd.roles_shut_out') as shut_out \gset
+commit;
+
+begin;
+set local outboxd.roles_shut_out = :'shut_out';
+do $policies$
+begin
+    if current_setting('outboxd.roles_shut_out') <> '' then
+        raise insufficient_privilege using
+            message = 'your row security policies do not admit ' || current_setting('outboxd.roles_shut_out'),
+            detail = 'The privileges are granted. The script writes no policy beside yours, because it could undo them.',
+            hint = 'Run "create policy NAME on TABLE to ROLE using (CONDITION)" for each, and then this script again. '
+                'The condition true allows all rows, also to every member of the role. For a role that you do not use, write false.';
+    end if;
+end
+$policies$;
 commit;
 \echo the roles have their privileges
