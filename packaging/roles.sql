@@ -48,6 +48,14 @@ declare
         from pg_roles
         where rolname in ('anon', 'anonymous', 'web_anon', 'authenticated')
     );
+    -- With TRIGGER or REFERENCES, a role can attach its own code to the outbox, which then runs as the relay or as the owner.
+    attachers cursor for
+        select distinct pg_class.oid::regclass as relation, coalesce(nullif(grantee, 0)::regrole::text, 'public') as role
+        from pg_class
+        join pg_attribute on attrelid = pg_class.oid and not attisdropped
+        cross join aclexplode(nullif(relacl || attacl, '{}'))
+        where pg_class.oid in (select outbox union select relid from pg_partition_tree(outbox))
+            and privilege_type in ('TRIGGER', 'REFERENCES') and grantee <> relowner;
     -- PostgreSQL only warns of a grant or a revoke that it does not make. So each is tested, and noted here if it has failed.
     failed text[];
     shut_out text[];
@@ -201,6 +209,15 @@ begin
             execute format('alter table %s owner to %s', replays, ours.owner);
             execute format('revoke all on %s from %s', replays, visitors);
         end if;
+
+        for attacher in attachers loop
+            execute format('revoke trigger, references on %s from %s cascade', attacher.relation, attacher.role);
+            raise info 'revoked trigger and references on % from %, because they let a role run its code as the table''s owner',
+                attacher.relation, attacher.role;
+        end loop;
+        for attacher in attachers loop
+            failed := failed || format('revoke trigger, references on %s from %s', attacher.relation, attacher.role);
+        end loop;
     end if;
 
     for need in
