@@ -1,6 +1,6 @@
 //! Runs the commands and statements of `docs/faq.md`, as they are read from the page.
 
-use std::fs;
+use std::{fs, thread};
 
 use serde_json::Value;
 
@@ -111,6 +111,34 @@ fn a_purge_deletes_at_most_a_thousand_rows_in_each_transaction() {
 }
 
 #[test]
+fn appending_many_events_beside_a_payment_ends_with_the_orders_new_state() {
+    let mut world = World::new();
+    world.sql("create table orders as select 7 as id, 'open' as status");
+    let mut payment = world.database.connect();
+    let pay = "begin; update orders set status = 'paid';
+        select outbox_append('order.paid', to_jsonb(orders)::text, 'order-7') from orders";
+    payment.batch_execute(pay).unwrap();
+
+    let mut job = world.database.connect();
+    job.batch_execute("begin").unwrap();
+    let appending = thread::spawn(move || {
+        job.batch_execute(code("count(outbox_append")).unwrap();
+        job
+    });
+    let waiting =
+        "select query from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'";
+    wait_until("the job has read the order, or waits for it", DEADLINE, || {
+        (appending.is_finished() || !texts(&mut world, waiting).is_empty()).then_some(())
+    });
+    payment.batch_execute("commit").unwrap();
+    appending.join().unwrap().batch_execute("commit").unwrap();
+
+    let states =
+        "select payload::jsonb ->> 'status' from event_outbox where ordering_key = 'order-7' order by id";
+    assert_eq!(texts(&mut world, states), ["paid", "paid"]);
+}
+
+#[test]
 fn the_staging_command_leaves_production_alone_if_its_file_is_missing_or_empty() {
     let mut production = World::new();
     production.insert("order.paid", "{}");
@@ -214,8 +242,8 @@ mod slow {
     #[test]
     fn the_writer_appends_many_events_in_the_order_of_a_query_even_if_it_fetches_one_row() {
         with_each_layout(|world| {
-            world.sql("create table orders as select generate_series(1000, 1, -1) as id");
-            world.sql("grant select on orders to outbox_writer");
+            world.sql("create table orders as select generate_series(1000, 1, -1) as id, 'open' as status");
+            world.sql("grant select, update on orders to outbox_writer");
             let mut transaction = world.client.transaction().unwrap();
             transaction.batch_execute("set local role outbox_writer").unwrap();
             let portal = transaction.bind(code("count(outbox_append"), &[]).unwrap();
@@ -223,7 +251,8 @@ mod slow {
             drop(portal);
             transaction.commit().unwrap();
             assert_eq!(world.count("WAITING"), 1000);
-            let expected = Vec::from_iter((1..=1000).map(|id| format!(r#"{{"order": {id}}}"#)));
+            let expected =
+                Vec::from_iter((1..=1000).map(|id| format!(r#"{{"id": {id}, "status": "open"}}"#)));
             assert_eq!(texts(world, "select payload from event_outbox order by id"), expected);
         });
     }
