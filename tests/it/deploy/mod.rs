@@ -3,5 +3,6 @@
 mod alarm;
 mod containers;
 mod package;
+mod roles;
 mod slow;
 mod systemd;
