@@ -31,7 +31,7 @@ use releases::TABLES;
 use scene::{Scene, works_on_an_original_table_after_init};
 use world::DEADLINE;
 
-/// Appends numbered events with ten keys until `is_done`, as the last release's manual taught, and returns their count.
+/// Appends numbered events with ten keys until `is_done`, and returns their count.
 fn write_until(client: &mut Client, queue: &str, is_done: &AtomicBool) -> i64 {
     let mut count = 0;
     while !is_done.load(Ordering::Relaxed) {

@@ -93,7 +93,9 @@ pub(super) fn findings(
     if let Some(revoke) = &relation.revoke_triggers {
         findings.push(Finding::warning(
             item::GRANTS,
-            format!("a role that has TRIGGER or REFERENCES on table {table} can have its code run as the table's owner"),
+            format!(
+                "a role that has TRIGGER or REFERENCES on table {table} can have its code run as the owner"
+            ),
             Remedy::step("as the table's owner, run:", Command::Sql(revoke.clone())),
         ));
     }

@@ -195,7 +195,7 @@ fn new_tables_are_closed_to_visitors_and_an_open_outbox_fails_check() {
         assert!(said.starts_with("error grants table event_outbox is open to anon, authenticated"), "{said}");
         let alerts = world.outboxd(&["alerts"]);
         assert!(alerts.code == Some(75) && alerts.stdout.contains("is open to anon"), "{alerts:?}");
-        world.sql(said.rsplit(": ").next().unwrap());
+        world.sql(said.lines().next().unwrap().rsplit(": ").next().unwrap());
         assert_eq!(complaints(&world), "");
 
         // The manual's partitions are closed too, but the privileges on the application's own table are its own affair.
