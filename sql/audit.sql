@@ -19,6 +19,7 @@ select
     convert_to(left(exchange::text, 256), {wire}) as exchange,
     convert_to(left(routing_key::text, 256), {wire}) as routing_key,
     date_part('epoch', created_at::timestamptz) as created,
+    date_part('epoch', available_at::timestamptz) as due,
     case when status::text = 'PUBLISHED' then date_part('epoch', {published}) end as published,
     coalesce({is_overdue}, false) as expired
 from {table} as outbox

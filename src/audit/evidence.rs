@@ -31,6 +31,8 @@ pub(super) struct Publication {
     /// Whether the event's row names its exchange.
     pub(super) has_own_exchange: bool,
     pub(super) created: f64,
+    /// When the event was last due. A back-off or a retry overwrites the time for which it was scheduled.
+    pub(super) due: f64,
     /// When the event was published. This is infinite if the row has no valid time or no event id.
     pub(super) published: f64,
 }
@@ -168,8 +170,14 @@ impl Evidence {
     }
 
     fn follows_purge(&self, event: &Publication) -> bool {
-        // A consumer may handle an event before it is marked PUBLISHED, but not before it is created.
-        self.purged.is_none_or(|purged| event.created.min(event.published) >= purged)
+        // A consumer may handle an event before it is marked PUBLISHED, but not before it is due.
+        self.purged.is_none_or(|purged| event.due.min(event.published) >= purged)
+    }
+
+    /// Returns whether the event was written before the inbox's cutoff. If it was due after the cutoff, it is probably
+    /// a reminder, but it may also have been handled before the cutoff, and been retried since.
+    pub(super) fn predates_purge(&self, event: &Publication) -> bool {
+        self.purged.is_some_and(|purged| event.created < purged)
     }
 
     /// Returns whether a handled event of the same type and destination was published before this event, or together
@@ -238,7 +246,7 @@ mod tests {
     use super::*;
 
     fn event(id: i64, created: f64, published: f64) -> Publication {
-        Publication { id, created, published, ..Publication::default() }
+        Publication { id, created, due: created, published, ..Publication::default() }
     }
 
     /// Returns evidence with one handled event: row 10, published at `published` and received at time 1000.
@@ -275,6 +283,8 @@ mod tests {
             (None, event(11, 0.0, 100.0), false),
             (Some(900.0), event(11, 899.0, 1001.0), false),
             (Some(900.0), event(11, 900.0, 901.0), true),
+            (Some(900.0), Publication { due: 900.0, ..event(11, 0.0, 1001.0) }, true),
+            (Some(900.0), Publication { due: 899.0, ..event(11, 0.0, 1001.0) }, false),
         ] {
             assert_eq!(Evidence { purged, ..evidence(500.0, 0.0) }.covers(&event), expected, "{event:?}");
         }

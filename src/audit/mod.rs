@@ -96,8 +96,8 @@ pub struct Audited {
     /// The number of missing events with no earlier handled event of their type and destination. The consumer's queue
     /// may not have been bound yet when they were published.
     pub(crate) unproven: u64,
-    /// The number of missing events that are older than the inbox's oldest row. They may have been handled, if a purge
-    /// that left no record deleted their inbox rows.
+    /// The number of missing events that may have been handled, if a purge has deleted their inbox rows. They are older
+    /// than the inbox's oldest row, or were written before the inbox's cutoff and were due after it.
     pub maybe_purged: u64,
     /// The number of events in `not_known` that may be missing. They are older than the inbox's oldest row, so either
     /// they were never handled, or a purge deleted their inbox rows and left no record. They are counted in `missing`
@@ -221,7 +221,8 @@ impl Audited {
             self.on_their_way += 1;
         } else {
             self.missing += 1;
-            self.maybe_purged += u64::from(evidence.may_predate_inbox(event));
+            self.maybe_purged +=
+                u64::from(evidence.may_predate_inbox(event) || evidence.predates_purge(event));
             self.unproven += u64::from(!evidence.proves(event));
             return true;
         }
@@ -418,8 +419,17 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<PublishedRow> {
         _ => f64::INFINITY,
     };
     let created = row.get::<Option<f64>>("created")?.unwrap_or(published);
-    let publication =
-        Publication { id, event_type, destination, is_routed_by_type, has_own_exchange, created, published };
+    let due = row.get::<Option<f64>>("due")?.unwrap_or(created).max(created);
+    let publication = Publication {
+        id,
+        event_type,
+        destination,
+        is_routed_by_type,
+        has_own_exchange,
+        created,
+        due,
+        published,
+    };
     Ok(PublishedRow { event: missing, publication })
 }
 

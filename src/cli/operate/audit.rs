@@ -172,7 +172,7 @@ fn warn(audit: &Audit, audited: &Audited) {
     }
     if not_known > 0 {
         left_out.push(format!(
-            "{not_known} that cannot be judged, because they were published before the inbox began, or \
+            "{not_known} that cannot be judged, because they were due before the inbox's beginning or its cutoff, or \
              before the consumer first handled their type (see --since)"
         ));
     }
@@ -204,8 +204,8 @@ fn warn_of_uncertain_counts(audited: &Audited) {
     if audited.maybe_purged > 0 {
         let count = events(audited.maybe_purged);
         print::warning(format_args!(
-            "counted {count} as missing, although they are older than the inbox's oldest row; they \
-             may have been handled, if their inbox rows were deleted without a record in event_inbox_purged"
+            "counted {count} as missing, although they were written before the inbox's oldest row or its cutoff; \
+             they may have been handled, if their inbox rows have been deleted since"
         ));
     }
 }

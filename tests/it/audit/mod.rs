@@ -2,6 +2,7 @@
 
 mod evidence;
 mod failed;
+mod losses;
 mod missing;
 mod odd;
 mod replay;
