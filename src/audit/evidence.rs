@@ -30,6 +30,8 @@ pub(super) struct Publication {
     pub(super) is_routed_by_type: bool,
     /// Whether the event's row names its exchange.
     pub(super) has_own_exchange: bool,
+    /// Whether the event's route names one queue, which is then the routing key of `destination`.
+    pub(super) goes_to_one_queue: bool,
     pub(super) created: f64,
     /// When the event was last due. A back-off or a retry overwrites the time for which it was scheduled.
     pub(super) due: f64,
@@ -68,6 +70,9 @@ pub(super) struct Evidence {
     pub(super) purged: Option<f64>,
     first: Option<First>,
     first_of: HashMap<Group, First>,
+    /// These queues are known to be the consumer's: that with its name, and those that the operator has named as
+    /// routing keys.
+    pub(super) own_queues: Vec<String>,
     /// Each destination is here with and without its type, because a type may occur in a routing key by chance.
     destinations: HashSet<Address>,
 }
@@ -153,6 +158,13 @@ impl Evidence {
             (false, true) => event.is_routed_by_type || is_known,
             (false, false) => true,
         }
+    }
+
+    /// Returns whether the event's route names a queue that nothing shows to be the consumer's.
+    pub(super) fn is_for_another_queue(&self, event: &Publication) -> bool {
+        event.goes_to_one_queue
+            && !self.own_queues.contains(&event.destination.routing_key)
+            && !self.destinations.contains(&event.destination)
     }
 
     /// Returns whether an unhandled event would be missing if the consumer's queue was bound for it. The inbox cannot

@@ -207,6 +207,8 @@ impl Audited {
     fn count_unhandled(&mut self, event: &Publication, evidence: &Evidence, grace_began: f64) -> bool {
         if !event.published.is_finite() {
             self.count_unreadable(event.id);
+        } else if evidence.is_for_another_queue(event) {
+            self.other += 1;
         } else if !evidence.is_routed_here(event) {
             self.other += 1;
             self.count_if_guessed(event, evidence, grace_began);
@@ -337,6 +339,7 @@ fn run(
 fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64) -> Result<Evidence> {
     let kept_since = audit.filter.published_since.is_none().then_some(now - KEPT_SECONDS);
     let mut evidence = Evidence::new(&audit.filter.event_types, &audit.routing_keys, kept_since);
+    evidence.own_queues = [std::slice::from_ref(&audit.consumer), &audit.routing_keys].concat();
     evidence.purged = inbox.purged()?;
     let (rows_min, rows_max) = INBOX_PAGE_ROWS.into_inner();
     let mut page_rows = rows_min;
@@ -410,6 +413,7 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<PublishedRow> {
     let route = routing.route(&event_type);
     let destination = route.address(&event).unwrap_or_default();
     let overrides = route.overrides(&event);
+    let goes_to_one_queue = routing.route_to_one_queue(&event).is_some();
     let has_own_exchange = overrides.exchange.is_some();
     let is_routed_by_type = overrides == Overrides::NONE
         && (event.ordering_key.is_none() || !route.routing_key.uses("ordering_key"));
@@ -426,6 +430,7 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<PublishedRow> {
         destination,
         is_routed_by_type,
         has_own_exchange,
+        goes_to_one_queue,
         created,
         due,
         published,

@@ -150,6 +150,17 @@ impl Overrides<'_> {
     pub(crate) const NONE: Self = Self { exchange: None, routing_key: None };
 }
 
+impl RouteTable {
+    /// Returns the event's route if that sends each of its events straight to one queue, whose name is the route's
+    /// routing key. No other queue can have got such an event.
+    pub(crate) fn route_to_one_queue(&self, event: &Event) -> Option<&Route> {
+        let route = self.routes.iter().find(|route| route.event_type.matches(&event.event_type))?;
+        let varies =
+            ["event_type", "ordering_key", "event_id"].iter().any(|name| route.routing_key.uses(name));
+        (route.exchange.is_empty() && !varies && route.overrides(event) == Overrides::NONE).then_some(route)
+    }
+}
+
 impl Route {
     /// Returns the event's exchange and routing key. Each comes from the row if the row overrides it, and otherwise
     /// from this route.

@@ -85,6 +85,9 @@ pub struct Replayed {
     pub erased: u64,
     /// The row ids of the first ten erased events.
     pub erased_rows: Vec<i64>,
+    /// The number of events that this run has left out, because their route sends them straight to another queue. That
+    /// is no failure. Such an event is sent if the replay names it, its type, or the pattern of its route.
+    pub other: u64,
     /// The number of events that cannot be sent, because they are invalid or the broker rejected them. If this run
     /// resumes interrupted runs, their counts are included.
     pub refused: u64,

@@ -479,6 +479,7 @@ impl ReplayRun<'_> {
             match outcome {
                 ReplayOutcome::Sent => {}
                 ReplayOutcome::Expired => replayed.expired += 1,
+                ReplayOutcome::ForAnotherQueue => replayed.other += 1,
                 ReplayOutcome::Secret => {
                     replayed.erased += 1;
                     if replayed.erased_rows.len() < ROWS_SHOWN {

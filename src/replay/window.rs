@@ -13,6 +13,7 @@ use crate::event::{Event, real_key};
 use crate::message::properties::ORIGIN;
 use crate::message::secret::{SECRET, has_mark};
 use crate::message::{Address, ERASED, FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
+use crate::route::Pattern;
 
 /// An event is fetched again unless it is sent within this time, because it may have been erased or deleted since.
 const FETCHED_MAX: Duration = Duration::from_secs(2);
@@ -22,6 +23,8 @@ const FETCHED_MAX: Duration = Duration::from_secs(2);
 pub(super) enum ReplayOutcome {
     Sent,
     Expired,
+    /// The event's route sends it to another queue, and nobody has asked for this event or its type.
+    ForAnotherQueue,
     /// The event is secret, so only the consumer of its route may get it. Its payload is erased, or will be soon.
     Secret,
     Refused(String),
@@ -75,7 +78,9 @@ impl ReplayWindow {
             if outcome.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
                 let is_held = key.is_some_and(|key| held_keys.contains(key) || refused.contains(key));
                 let is_blocked = is_held && config.on_dead == OnDead::Block;
-                let built = if has_mark(&event.headers, SECRET) || has_mark(&event.headers, ERASED) {
+                let built = if is_for_another_queue(event, replay, config) {
+                    Err(ReplayOutcome::ForAnotherQueue)
+                } else if has_mark(&event.headers, SECRET) || has_mark(&event.headers, ERASED) {
                     Err(ReplayOutcome::Secret)
                 } else if is_blocked {
                     Err(ReplayOutcome::HeldBack)
@@ -109,6 +114,16 @@ impl ReplayWindow {
     pub(super) fn finished(self) -> impl Iterator<Item = (Event, ReplayOutcome)> {
         self.slots.into_iter().map_while(|(row, outcome)| Some((row.event, outcome?)))
     }
+}
+
+/// Returns whether only a wide selection has taken an event whose route names another queue than the replay's.
+fn is_for_another_queue(event: &Event, replay: &Replay, config: &Settings) -> bool {
+    let Some(route) = config.routing.route_to_one_queue(event) else { return false };
+    let names_type = |given: &Pattern| *given == route.event_type || given.to_string() == event.event_type;
+    let is_named = replay.rows.is_some()
+        || !replay.filter.events.is_empty()
+        || replay.filter.event_types.iter().any(names_type);
+    !is_named && route.routing_key.as_str() != replay.queue
 }
 
 /// Builds the event's message as a relay would, but addressed only to the replay's queue. If the event cannot be sent,

@@ -126,8 +126,8 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
         print::lines(summary(&replay, &replayed, not_found, undecided));
     }
 
-    let Replayed { sent, expired, erased, refused, .. } = replayed;
-    if sent + expired + erased + refused == 0 && stop_reason.is_none() {
+    let Replayed { sent, other, expired, erased, refused, .. } = replayed;
+    if sent + other + expired + erased + refused == 0 && stop_reason.is_none() {
         for hint in no_match::hints_for_replay(&replay.filter) {
             print::note(hint);
         }
@@ -240,8 +240,8 @@ fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
 
 fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
     let counts = fields!(
-        replayed: sent, expired, erased, erased_rows, refused, held_back, dropped, maybe_dropped, postponed,
-        skipped, unaccounted
+        replayed: sent, other, expired, erased, erased_rows, refused, held_back, dropped, maybe_dropped,
+        postponed, skipped, unaccounted
     );
     let refusals: Vec<_> =
         replayed.refusals.iter().map(|(id, why)| json!({ "id": id, "reason": why })).collect();
@@ -274,6 +274,10 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64, undecided: u64)
              tells which, and another replay sends them again",
         ),
         (replayed.postponed, "not part of the interrupted run; the next replay sends them"),
+        (
+            replayed.other,
+            "their route names another queue; to send them too, give their exact type with --type",
+        ),
         (replayed.expired, "past the deadline; --no-deadline sends them"),
         (
             replayed.held_back,

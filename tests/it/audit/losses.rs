@@ -50,3 +50,56 @@ fn a_lost_reminder_from_before_the_cutoff_is_missing_unless_it_was_due_before_th
     assert_eq!(missing, ["reminder"]);
     assert_eq!([&result["maybe_purged"], &result["not_known"]], [1, 1]);
 }
+
+/// Returns a world in which a route sends renewals straight to a queue, and that queue's name.
+fn with_renewals() -> (World, String) {
+    let mut world = with_inbox();
+    let mailer = world.queue();
+    world.configure(&format!(
+        "[[route]]\nevent_type = 'subscription.renewal*'\nexchange = ''\nrouting_key = '{mailer}'
+         [[route]]\nevent_type = 'subscription.*'\nexchange = 'amq.topic'"
+    ));
+    publish(&mut world, "handled", "subscription.created", Some("billing"));
+    publish(&mut world, "lost", "subscription.created", None);
+    publish(&mut world, "renewal", "subscription.renewal_due", None);
+    (world, mailer)
+}
+
+#[test]
+fn an_event_whose_route_names_one_queue_is_missing_only_for_the_consumer_of_that_queue() {
+    let (mut world, mailer) = with_renewals();
+    let types = ["--type", "subscription.*"];
+    let (result, missing) = audit(&world, "billing", &types);
+    assert_eq!(missing, ["lost"]);
+    assert_eq!([&result["other"], &result["undecided"]], [1, 0]);
+
+    let renewals = ["--type", "subscription.renewal*"];
+    assert!(audit(&world, "billing", &renewals).1.is_empty());
+    assert_eq!(
+        audit(&world, "billing", &[&renewals[..], &["--routing-key", &mailer]].concat()).1,
+        ["renewal"]
+    );
+    publish(&mut world, "other", "note", Some(&mailer));
+    assert_eq!(audit(&world, &mailer, &renewals).1, ["renewal"]);
+    publish(&mut world, "earlier", "subscription.renewal_soon", Some("postman"));
+    assert_eq!(audit(&world, "postman", &renewals).1, ["renewal"]);
+}
+
+#[test]
+fn a_replay_sends_an_event_whose_route_names_another_queue_only_if_it_is_asked_for() {
+    let (world, mailer) = with_renewals();
+    let billing = world.queue();
+    for (queue, flags, expected) in [
+        (&billing, ["--type", "subscription.*"], &["handled", "lost"][..]),
+        (&mailer, ["--since", "1d"], &["handled", "lost", "renewal"]),
+        (&billing, ["--type", "subscription.renewal*"], &["renewal"]),
+        (&billing, ["--type", "subscription.renewal_due"], &["renewal"]),
+        (&billing, ["--id", "event:renewal"], &["renewal"]),
+    ] {
+        let output = world
+            .outboxd(&[&["replay", "--config", world.config_path(), "--to", queue], &flags[..]].concat());
+        assert_eq!(output.code, Some(0), "{output:?}");
+        assert_eq!(output.stdout.contains("names another queue"), !expected.contains(&"renewal"));
+        assert_eq!(world.arrivals(queue), expected, "{flags:?}");
+    }
+}
