@@ -1,6 +1,7 @@
 //! The audit compares the PUBLISHED events with a consumer's inbox, page by page. It never writes to either table.
 
 mod evidence;
+mod overtaken;
 mod reader;
 
 use std::collections::BTreeSet;
@@ -21,6 +22,7 @@ use crate::outbox::sql::{self, seconds, values};
 use crate::outbox::table::row_security;
 use crate::route::RouteTable;
 use evidence::{DESTINATIONS_MAX, Evidence, KEPT_SECONDS, Publication};
+use overtaken::Gaps;
 use reader::{InboxReader, report_hidden};
 
 const WHAT: &str = "auditing events";
@@ -103,6 +105,11 @@ pub struct Audited {
     /// they were never handled, or a purge deleted their inbox rows and left no record. They are counted in `missing`
     /// instead if the filter's `published_since` reaches back to them.
     pub maybe_missing: u64,
+    /// The number of ordering keys of which the consumer has handled a later event than a missing one. A replay would
+    /// deliver an old state of such a key last. This is counted only at the audit's end or at its limit.
+    pub overtaken: u64,
+    /// Up to 1,000 of those keys.
+    pub overtaken_keys: BTreeSet<String>,
     /// The time from which the inbox shows whether an event was handled, by the clock of the outbox's database.
     pub known_since: Option<SystemTime>,
     /// The outbox's lowest row id. Nothing is known about events that were purged from it.
@@ -287,12 +294,16 @@ fn run(
     let Some(range) = range else { return Ok(audited) };
     let span = Span { began, after: audit.after, last: *range.end() };
     let mut cursor = published::walk(outbox, &audit.filter, span)?;
+    let mut gaps = Gaps::default();
     loop {
         let page = outbox.together(|outbox| match cursor.next(outbox)? {
             Some(ids) => publications(outbox, &ids, |row| audited.count_unreadable(row)).map(Some),
             None => Ok(None),
         });
-        let Some(mut rows) = page? else { break };
+        let Some(mut rows) = page? else {
+            audited.next_after = None;
+            break;
+        };
         rows.retain(|row| evidence.is_selected(&row.publication));
         let event_ids = rows.iter().map(|row| row.event.event_id.clone()).collect();
         let handled = inbox.together(|inbox| {
@@ -312,6 +323,7 @@ fn run(
                 audited.handled += 1;
             } else if audited.count_unhandled(&publication, &evidence, began - seconds(audit.grace)) {
                 audited.expired += u64::from(event.expired);
+                gaps.add(&event);
                 missing.push(event);
                 if audit.limit.is_some_and(|limit| audited.missing >= limit) {
                     limited_at = Some(publication.id);
@@ -327,42 +339,68 @@ fn run(
         }
 
         audited.next_after = limited_at.or(cursor.after.min(Some(span.last)));
-        if !should_continue(&missing, &audited) || limited_at.is_some() {
+        if !should_continue(&missing, &audited) {
             return Ok(audited);
         }
+        if limited_at.is_some() {
+            break;
+        }
     }
-    Ok(Audited { next_after: None, ..audited })
+
+    // The inbox is read again, because the later event of a key may be one that the filter or the limit leaves out.
+    if !gaps.is_empty() {
+        each_handled(outbox, &mut inbox, |row, _| {
+            gaps.compare(row.event, &mut audited);
+            Ok(())
+        })?;
+    }
+    Ok(audited)
 }
 
-/// Reads all of the consumer's inbox rows and looks their events up in the outbox, to learn which events the consumer
-/// receives, and since when.
+/// Learns from the handled events which events the consumer receives, and since when.
 fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64) -> Result<Evidence> {
     let kept_since = audit.filter.published_since.is_none().then_some(now - KEPT_SECONDS);
     let mut evidence = Evidence::new(&audit.filter.event_types, &audit.routing_keys, kept_since);
     evidence.own_queues = [std::slice::from_ref(&audit.consumer), &audit.routing_keys].concat();
     evidence.purged = inbox.purged()?;
+    evidence.oldest = each_handled(outbox, inbox, |row, received| {
+        if evidence.add(&row.publication, received) {
+            return Ok(());
+        }
+        let many = format!(
+            "over {DESTINATIONS_MAX} combinations of type and routing key, too many to audit at once"
+        );
+        Err(audit.refusal(&many, "--type and --routing-key"))
+    })?;
+    Ok(evidence)
+}
+
+/// Reads all of the consumer's inbox rows, and calls `visit` for each event that is still in the outbox, with the time
+/// at which it was handled. Returns the time of the oldest inbox row.
+fn each_handled(
+    outbox: &mut Outbox,
+    inbox: &mut InboxReader,
+    mut visit: impl FnMut(PublishedRow, f64) -> Result<()>,
+) -> Result<f64> {
     let (rows_min, rows_max) = INBOX_PAGE_ROWS.into_inner();
     let mut page_rows = rows_min;
+    let mut oldest = f64::INFINITY;
     loop {
         let began = Instant::now();
         let page = inbox.next_page(page_rows as i64)?;
         if page.is_empty() {
-            return Ok(evidence);
+            return Ok(oldest);
         }
-        evidence.oldest = page.values().copied().fold(evidence.oldest, f64::min);
+        oldest = page.values().copied().fold(oldest, f64::min);
 
         let references: Vec<_> = page.keys().cloned().map(Reference::Event).collect();
         let rows = outbox.together(|outbox| {
             let ids = rows_of(outbox, &references)?.concat();
             publications(outbox, &ids, drop)
         });
-        for PublishedRow { event, publication } in rows? {
-            let Some(received) = page.get(&event.event_id) else { continue };
-            if !evidence.add(&publication, *received) {
-                let many = format!(
-                    "over {DESTINATIONS_MAX} combinations of type and routing key, too many to audit at once"
-                );
-                return Err(audit.refusal(&many, "--type and --routing-key"));
+        for row in rows? {
+            if let Some(received) = page.get(&row.event.event_id) {
+                visit(row, *received)?;
             }
         }
         page_rows = (page_rows * PAGE_TIME.div_duration_f64(began.elapsed())).clamp(rows_min, rows_max);

@@ -70,7 +70,7 @@ impl<'a> InboxReader<'a> {
     }
 
     /// Returns the next page of event ids from the inbox, each with the time when it was handled. Fails if the consumer
-    /// has no row at all.
+    /// has no row at all. After an empty page, the next call begins anew.
     pub(super) fn next_page(&mut self, page_rows: i64) -> Result<HashMap<String, f64>> {
         let consumer = self.audit.consumer.clone();
         let after = self.after.clone();
@@ -87,6 +87,7 @@ impl<'a> InboxReader<'a> {
             return Err(Error::new(Kind::Configuration, what).with_remedy(remedy));
         }
 
+        self.after.clear();
         let mut page = HashMap::new();
         for row in rows.into_iter().map(Fields) {
             self.after = row.get("event_id")?;

@@ -25,12 +25,16 @@ use crate::diagnosis::peers;
 use crate::error::Result;
 use crate::monitoring::{file, of_audit};
 use crate::outbox::{Audit, Audited, Missing, Outbox};
+use crate::text;
 
 /// The clap ids of `--grace`, `--routing-key` and `--metrics-file`. They differ from the relay's settings of the same
 /// names, so that an audit that shares the relay's configuration file does not use those settings.
 const GRACE: &str = "audit_grace";
 const ROUTING_KEY: &str = "audit_routing_key";
 const METRICS_FILE: &str = "audit_metrics_file";
+
+/// The warning about overtaken events names at most this many keys.
+const KEYS_SHOWN: usize = 20;
 
 const COLUMNS: [&str; 5] = ["ID", "EVENT ID", "PUBLISHED", "TYPE", "KEY"];
 
@@ -185,6 +189,7 @@ fn warn(audit: &Audit, audited: &Audited) {
     }
 
     warn_of_uncertain_counts(audited);
+    warn_of_overtaken_keys(audited);
     if !audit.routing_keys.is_empty() && audited.checked() + other == 0 {
         print::warning(
             "--routing-key matches no event that the other flags select; routing keys are computed \
@@ -208,6 +213,17 @@ fn warn_of_uncertain_counts(audited: &Audited) {
              they may have been handled, if their inbox rows have been deleted since"
         ));
     }
+}
+
+fn warn_of_overtaken_keys(audited: &Audited) {
+    let Some(keys) = text::counted(audited.overtaken, "ordering key", "ordering keys") else { return };
+    let named = Vec::from_iter(audited.overtaken_keys.iter().take(KEYS_SHOWN).map(|key| format!("{key:?}")));
+    let more = if audited.overtaken > named.len() as u64 { ", and more, which --json lists" } else { "" };
+    print::warning(format_args!(
+        "for {keys}, the consumer has handled a later event than a missing one, so a replay would deliver an old \
+         state last: {}{more}; before you replay, see docs/audit.md",
+        named.join(", ")
+    ));
 }
 
 /// Prints why some events may be missing although they are not listed, and how to get a decision about them.
@@ -287,7 +303,7 @@ fn counts_json(audit: &Audit, audited: &Audited) -> Value {
         "undecided": audited.undecided(),
         "known_since": audited.known_since.map(time),
     });
-    merged(merged(about, counts), fields!(audited: types, first_row, next_after))
+    merged(merged(about, counts), fields!(audited: types, overtaken, overtaken_keys, first_row, next_after))
 }
 
 fn summary(audit: &Audit, audited: &Audited) -> Vec<Line> {

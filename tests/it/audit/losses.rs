@@ -103,3 +103,29 @@ fn a_replay_sends_an_event_whose_route_names_another_queue_only_if_it_is_asked_f
         assert_eq!(world.arrivals(queue), expected, "{flags:?}");
     }
 }
+
+#[test]
+fn the_audit_names_the_keys_of_which_a_later_event_was_handled_whatever_its_filter_leaves_out() {
+    let mut world = with_inbox();
+    for (event_id, event_type, is_handled) in [
+        ("in-turn 1", "order.created", true),
+        ("in-turn 2", "order.paid", false),
+        ("overtaken 1", "order.paid", false),
+        (" without a key", "order.paid", false),
+        ("overtaken 2", "shipment.sent", true),
+        ("overtaken 3", "shipment.sent", true),
+        (" also without", "order.paid", true),
+    ] {
+        publish(&mut world, event_id, event_type, is_handled.then_some("billing"));
+    }
+    world.sql("update event_outbox set ordering_key = split_part(event_id, ' ', 1)");
+    for limit in ["2", "100"] {
+        let (result, _) = audit(&world, "billing", &["--type", "order.*", "--limit", limit]);
+        assert_eq!((&result["overtaken"], &result["overtaken_keys"]), (&1.into(), &["overtaken"].into()));
+    }
+    let line = ["audit", "--consumer", "billing", "--type", "order.*", "--since", "1d"];
+    assert!(world.outboxd(&line).stderr.contains("an old state last: \"overtaken\";"));
+
+    world.sql("insert into event_inbox values ('billing', 'overtaken 1')");
+    assert!(!world.outboxd(&line).stderr.contains("later event"));
+}

@@ -1,0 +1,49 @@
+//! Finds the ordering keys of which a consumer has handled a later event than one that it has missed. A replay would
+//! leave the consumer with an old state of such a key. This file does no I/O.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+
+use super::{Audited, Missing};
+use crate::event::real_key;
+
+/// The audit remembers at most this many keys with missing events, which take about 30 MB.
+const KEYS_MAX: usize = 1_000_000;
+
+/// The result names at most this many keys.
+const NAMED_MAX: usize = 1_000;
+
+/// The row id of each key's first missing event. A key is kept as its hash, because it may be long.
+#[derive(Default)]
+pub(super) struct Gaps {
+    first_missing: HashMap<u64, i64>,
+    hasher: RandomState,
+}
+
+impl Gaps {
+    /// Records a missing event. The events must come in the order of their ids.
+    pub(super) fn add(&mut self, missing: &Missing) {
+        let Some(key) = real_key(missing.ordering_key.as_ref()) else { return };
+        if self.first_missing.len() < KEYS_MAX {
+            self.first_missing.entry(self.hasher.hash_one(key)).or_insert(missing.id);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.first_missing.is_empty()
+    }
+
+    /// Counts the key of a `handled` event in `audited`, once, if that event follows a missing one.
+    pub(super) fn compare(&mut self, handled: Missing, audited: &mut Audited) {
+        let Some(key) = handled.ordering_key else { return };
+        let hash = self.hasher.hash_one(&key);
+        if self.first_missing.get(&hash).is_none_or(|missing| *missing > handled.id) {
+            return;
+        }
+        self.first_missing.remove(&hash);
+        audited.overtaken += 1;
+        if audited.overtaken_keys.len() < NAMED_MAX {
+            audited.overtaken_keys.insert(key);
+        }
+    }
+}
