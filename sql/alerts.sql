@@ -1,6 +1,6 @@
 -- These statements read the facts from which `diagnosis::alerts` judges the outbox. They may run each minute, so each
--- reads a limited number of rows, however long the history or the backlog is. `expired` and `without_status` read
--- finished rows, and so lock every partition of the history, whatever their limit is.
+-- reads a limited number of rows, however long the history or the backlog is. A search among the newest rows locks
+-- every partition of the history, whatever its limit is.
 
 -- part: waiting_columns
 -- Lists the values of an unfinished event that `waits` needs.
@@ -116,30 +116,59 @@ select
 from (table outboxd_oldest union all table outboxd_newest) as both_ends
 
 -- name: expired
--- Counts the events among the newest that have expired within the last hour. `refused` counts those of them that have had a
--- failed attempt, and `short_lived` those whose whole life was shorter than the poll interval.
--- The relay writes the time of an expiry into available_at. The result of `without_status` comes along, for the same rows.
--- Index: primary key. Locks: none.
-select * from ({expiries}) as expiries cross join ({rows_without_status}) as strays
+-- Counts the events that have expired within the last hour, as `expiry_counts` does.
+-- Index: the partial index of expired events. Locks: none.
+select {expiry_counts}
+from ({expired_lately}) as expired
 
--- part: expiries
--- Yields the counts of `expired`.
+-- name: expired_and_strays
+-- Returns the results of `expired` and of `without_status` in one round trip.
+-- Index: the partial index of expired events, and the primary key. Locks: none.
+select * from (select {expiry_counts} from ({expired_lately}) as expired) as expiries cross join ({rows_without_status}) as strays
+
+-- name: newest_expired_and_strays
+-- Takes the place of `expired_and_strays` in a table without the index of expired events, and reads only the newest rows.
+-- Index: primary key. Locks: none.
 -- $rows_max int8: how many of the newest rows to read
+select *
+from (
+    select {expiry_counts}
+    from (select status, {expiry_columns} from {table} order by id desc limit $rows_max) as newest
+    where status::text = 'EXPIRED' and {expiry_time} {is_within_last_hour}
+) as expiries
+cross join ({rows_without_status}) as strays
+
+-- part: expiry_time
+-- Yields the time at which an event became EXPIRED. The relay writes that time into available_at.
+coalesce(available_at, created_at)
+
+-- part: is_within_last_hour
+-- Ends the test whether a time lies in the last hour. The minute allows for a column that rounds.
+between statement_timestamp() - interval '1 hour' and statement_timestamp() + interval '1 minute'
+
+-- part: expiry_columns
+-- Lists the columns that `expiry_counts` reads.
+created_at, available_at, expired_at, fail_count, last_retried_at, last_error
+
+-- part: expired_lately
+-- Lists the latest of the events that have expired within the last hour.
+-- $rows_max int8
+select {expiry_columns}
+from {table}
+where status = 'EXPIRED' and available_at {is_within_last_hour}
+order by available_at desc
+limit $rows_max
+
+-- part: expiry_counts
+-- Counts expired events. `refused` counts those that have had a failed attempt, and `short_lived` those whose whole life was
+-- shorter than the poll interval.
 -- $in_doubt text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
 -- $interval float8: in seconds
-select
-    count(*) as expired,
-    count(*) filter (
-        where fail_count > 0 or (last_retried_at is not null and (last_error::text collate "C") ^@ any($in_doubt))
-    ) as refused,
-    count(*) filter (where expired_at between created_at and created_at + make_interval(secs => $interval)) as short_lived
-from (
-    select status, created_at, available_at, expired_at, fail_count, last_retried_at, last_error
-    from {table}
-    order by id desc
-    limit $rows_max
-) as newest
-where status::text = 'EXPIRED' and coalesce(available_at, created_at) > statement_timestamp() - interval '1 hour'
+count(*) as expired,
+count(*) filter (
+    where fail_count > 0 or (last_retried_at is not null and (last_error::text collate "C") ^@ any($in_doubt))
+) as refused,
+count(*) filter (where expired_at between created_at and created_at + make_interval(secs => $interval)) as short_lived
 
 -- name: without_status
 -- Counts the rows without a known status among the newest, and returns their lowest id.

@@ -66,6 +66,14 @@ select
         from pg_index, pg_get_indexdef(indexrelid) as sql
         where indrelid = attrelid and indisvalid and indpred is not null
     ), false) as has_due_indexes,
+    attname = 'available_at' and exists (
+        select
+        from pg_index
+        where indrelid = attrelid and indisvalid and case when indkey[0] = attnum then
+            pg_get_expr(indpred, indrelid) ~ '^[(]+status[)]?(::text)? = ''EXPIRED''[^'']*$'
+        end
+        offset 0
+    ) as has_expired_index,
     -- This is null without the index of secret events, and otherwise says whether that index has ever had an entry.
     -- So a relay learns of secret events without a statement of its own.
     case when attname = 'headers' then (

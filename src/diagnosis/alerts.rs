@@ -21,9 +21,6 @@ use crate::text::{self, at_least, counted};
 /// An event may wait this long, and for two polls. `packaging/alerts.yml` has the same limit.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
 
-/// Fewer expired events than this within an hour raise no alert.
-const EXPIRED_MIN: u64 = 5;
-
 pub(crate) const DEAD: &str = "dead";
 pub(crate) const DUE: &str = "due";
 pub(crate) const HELD_BACK: &str = "held_back";
@@ -209,9 +206,7 @@ fn held_back(wait: Wait, table: &TableName) -> Finding {
 
 /// An event with a short deadline expires before it is late or DEAD, so no other alert shows what has kept it.
 fn expired(facts: &AlertFacts, settings: &Settings) -> Option<Finding> {
-    if facts.expired < EXPIRED_MIN {
-        return None;
-    }
+    let events = counted(facts.expired, "event has", "events have")?;
     let Settings { interval, max_age, listen, .. } = *settings;
     let is_short_lived =
         facts.expired_within_interval > 0 || max_age.is_some_and(|max_age| max_age <= interval);
@@ -225,7 +220,7 @@ fn expired(facts: &AlertFacts, settings: &Settings) -> Option<Finding> {
     } else {
         "an outage has outlasted their deadline or max_age, or the application sets a wrong deadline".into()
     };
-    let text = format!("{} events have expired unsent within the last hour", facts.expired);
+    let text = format!("{events} expired unsent within the last hour");
     let remedy = Remedy::step(
         format!("{cause}; if events expire on purpose, add expired to the setting alert_ignore; see:"),
         shell::outboxd("list --status expired --newest", &settings.database.table),
@@ -275,14 +270,6 @@ mod tests {
             let settings = Settings { interval: Duration::from_secs(interval), ..Settings::defaults() };
             let expected: &[&str] = if is_late { &[DUE, REFUSED, "held_back"] } else { &[] };
             assert_eq!(items(&facts, &settings), expected, "{seconds} s at an interval of {interval} s");
-        }
-    }
-
-    #[test]
-    fn five_expired_events_raise_an_alert() {
-        for (expired, expected) in [(4, &[][..]), (5, &["expired"])] {
-            let facts = AlertFacts { expired, ..AlertFacts::default() };
-            assert_eq!(items(&facts, &Settings::defaults()), expected);
         }
     }
 }

@@ -62,7 +62,7 @@ pub(crate) struct AlertFacts {
     pub(crate) future: Strays,
     /// The newest rows that have no known status. With [`History::None`], this and the next three stay empty.
     pub(crate) without_status: Strays,
-    /// The number of events that have expired within the last hour.
+    /// The number of events that have expired within the last hour. It may be a lower bound.
     pub(crate) expired: u64,
     /// The number of those events that have had a failed attempt.
     pub(crate) expired_after_refusal: u64,
@@ -110,19 +110,34 @@ impl AlertFacts {
             facts.dead = counts.dead;
         }
 
-        if history.is_read(outbox.capabilities()?) {
-            let interval = sql::seconds(outbox.config.interval);
-            let parameters = values![rows_max = HISTORY_ROWS, in_doubt = IN_DOUBT_MARKS.to_vec(), interval];
-            let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
-            facts.expired = row.count("expired")?;
-            facts.expired_after_refusal = row.count("refused")?;
-            facts.expired_within_interval = row.count("short_lived")?;
-            facts.without_status = Strays::read(&row)?;
-        }
+        facts.read_finished(outbox, history)?;
         if history == History::Long {
             facts.without_status = strays(outbox, sql::alerts::WITHOUT_STATUS, STRAYS_ROWS)?;
         }
         Ok(facts)
+    }
+
+    /// Counts the recent expiries, and the newest rows without a known status.
+    fn read_finished(&mut self, outbox: &mut Outbox, history: History) -> Result<()> {
+        let table = outbox.capabilities()?;
+        let reads_newest = history.is_read(table);
+        let statement = match (table.has_expired_index, reads_newest) {
+            (true, true) => sql::alerts::EXPIRED_AND_STRAYS,
+            (true, false) if history != History::None => sql::alerts::EXPIRED,
+            (false, true) => sql::alerts::NEWEST_EXPIRED_AND_STRAYS,
+            (_, false) => return Ok(()),
+        };
+
+        let interval = sql::seconds(outbox.config.interval);
+        let parameters = values![rows_max = HISTORY_ROWS, in_doubt = IN_DOUBT_MARKS.to_vec(), interval];
+        let row = Query::new("counting expired events", statement, parameters).row(outbox)?;
+        self.expired = row.count("expired")?;
+        self.expired_after_refusal = row.count("refused")?;
+        self.expired_within_interval = row.count("short_lived")?;
+        if reads_newest {
+            self.without_status = Strays::read(&row)?;
+        }
+        Ok(())
     }
 
     fn read_waits(&mut self, outbox: &mut Outbox, backlog: Option<&Backlog>) -> Result<()> {

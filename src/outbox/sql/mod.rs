@@ -66,6 +66,8 @@ pub(crate) struct Capabilities {
     pub(super) changed_history: ChangedRows,
     /// True if the table has the indexes that `sql/scheduled.sql` needs.
     pub(super) has_due_indexes: bool,
+    /// True if the table has the index of expired events.
+    pub(super) has_expired_index: bool,
     pub(crate) secret_index: SecretIndex,
     pub(super) may_read_headers: bool,
     /// The largest rounding error of a time in `created_at`, such as half a second for `timestamp(0)`.
@@ -113,6 +115,7 @@ impl Default for Capabilities {
             changed_rows: ChangedRows::Id,
             changed_history: ChangedRows::Id,
             has_due_indexes: false,
+            has_expired_index: false,
             secret_index: SecretIndex::Missing,
             may_read_headers: true,
             created_at_rounding: Duration::ZERO,

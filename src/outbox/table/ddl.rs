@@ -9,8 +9,15 @@ use crate::text::quote_literal;
 pub(super) const COLUMNS: &str = concat!(schema!("0014_event_outbox"), "\n", schema!("0017_expired_at"));
 pub(super) const VALIDATION: &str = schema!("0007_validation");
 const AUTOVACUUM: &str = schema!("0003_autovacuum");
-const INDEXES: &str =
-    concat!(schema!("0002_indexes"), "\n", schema!("0016_due"), "\n", schema!("0020_secret"));
+const INDEXES: &str = concat!(
+    schema!("0002_indexes"),
+    "\n",
+    schema!("0016_due"),
+    "\n",
+    schema!("0020_secret"),
+    "\n",
+    schema!("0027_expired")
+);
 
 const ABOUT_AUTOVACUUM: &str = "\
 -- Each event leaves a dead row, over which the relay has to step, so autovacuum must run earlier than by default.
@@ -27,12 +34,13 @@ pub(super) enum Index {
     Due,
     Expiring,
     Secret,
+    Expired,
     EventId,
     EventText,
 }
 
 impl Index {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::Unfinished,
         Self::Keys,
         Self::Held,
@@ -40,6 +48,7 @@ impl Index {
         Self::Due,
         Self::Expiring,
         Self::Secret,
+        Self::Expired,
         Self::EventId,
         Self::EventText,
     ];
@@ -68,6 +77,7 @@ impl Index {
             Self::Due => "due",
             Self::Expiring => "expiring",
             Self::Secret => "secret",
+            Self::Expired => "expired",
             Self::EventId => "event_id",
             Self::EventText => "event_text",
         }

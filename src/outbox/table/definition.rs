@@ -105,6 +105,7 @@ pub(super) struct Column {
     /// This is true if the column is `available_at` and the table has the indexes that let a poll skip scheduled
     /// events.
     has_due_indexes: bool,
+    has_expired_index: bool,
     /// This is set if the column is `headers` and the table has the index of secret events.
     has_had_secrets: Option<bool>,
     pub(super) is_generated: bool,
@@ -117,7 +118,8 @@ impl Column {
         let length = row.try_get::<_, Option<i32>>("length")?.and_then(|length| usize::try_from(length).ok());
         Ok(from_row!(row => Self {
             name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
-            is_first_in_index, is_later_in_index, partition_key, may_read_ctid, has_due_indexes, default, unlisted,
+            is_first_in_index, is_later_in_index, partition_key, may_read_ctid, has_due_indexes, has_expired_index,
+            default, unlisted,
             has_had_secrets, is_readable, precision; length
         }))
     }
@@ -256,6 +258,7 @@ impl TableDefinition {
             changed_rows: id.map_or(ChangedRows::Id, Column::changed_rows),
             changed_history: id.map_or(ChangedRows::Id, Column::changed_history),
             has_due_indexes,
+            has_expired_index: self.columns.iter().any(|column| column.has_expired_index),
             may_read_headers: self.column("headers").is_none_or(|column| column.is_readable),
             secret_index: match self.column("headers").and_then(|column| column.has_had_secrets) {
                 None => SecretIndex::Missing,

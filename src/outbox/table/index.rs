@@ -54,6 +54,10 @@ pub(super) fn optional(client: &mut Client, definition: &TableDefinition) -> Que
     if definition.capabilities().secret_index == SecretIndex::Missing {
         lacking.push(Index::Secret);
     }
+    // An index cannot name a status that the column's enum lacks.
+    if !definition.capabilities().has_expired_index && !definition.unlisted().contains(&"EXPIRED".into()) {
+        lacking.push(Index::Expired);
+    }
     Ok(lacking)
 }
 
@@ -96,6 +100,9 @@ pub(super) fn findings(
             IndexState::Missing if index.is_required() => (lacks, run),
             IndexState::Missing if index.is_for_scheduled() => {
                 (lacks + ", so each poll reads all scheduled events", run)
+            }
+            IndexState::Missing if index == Index::Expired => {
+                (lacks + ", so outboxd alerts can overlook expired events", run)
             }
             IndexState::Missing => (lacks + ", so a lookup by event_id may read the whole table", run),
             IndexState::Invalid => {
@@ -181,6 +188,7 @@ fn fragments(index: Index) -> Option<&'static [&'static str]> {
         Index::Due => Some(&["last_retried_at", "available_at", ", id)", "'WAITING'", "'FAILED'"]),
         Index::Expiring => Some(&["(expired_at)", "available_at", "'WAITING'", "'FAILED'"]),
         Index::Secret => Some(&["x_outboxd_secret", "COLLATE \"C\"", "id + 0", "'WAITING'", "'FAILED'"]),
+        Index::Expired => Some(&["(available_at)", "available_at", "'EXPIRED'"]),
         Index::EventId | Index::EventText => None,
     }
 }

@@ -36,7 +36,7 @@ const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The printed SQL begins with this comment.
 const ABOUT_FILE: &str = "\
--- This file makes the outbox of outboxd: a table, seven partial indexes, a trigger that keeps the order of each key,
+-- This file makes the outbox of outboxd: a table, eight partial indexes, a trigger that keeps the order of each key,
 -- and the functions that append and cancel events. It can be applied again: it then adds what the table lacks, and
 -- updates the functions.
 --
@@ -202,12 +202,12 @@ fn plain_index(client: &mut Client, table: &TableName, index: Index, action: Ind
 }
 
 /// Builds one index, and returns true if it was built. Returns false if the index is optional and a value is too long
-/// for it, or if it is for scheduled or secret events and the role may not create it. [`upgrade`] explains why that is
-/// no error.
+/// for it, or if it is for scheduled, secret or expired events and the role may not create it. [`upgrade`] explains why
+/// that is no error.
 fn build_index(client: &mut Client, relation: &Relation, index: Index) -> QueryResult<bool> {
     let table = &relation.table;
     let perform = if relation.is_partitioned { partition::index } else { plain_index };
-    let is_upgrade = index.is_for_scheduled() || index == Index::Secret;
+    let is_upgrade = index.is_for_scheduled() || matches!(index, Index::Secret | Index::Expired);
     match perform(client, table, index, IndexAction::Build) {
         Err(error) if !index.is_required() && error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
             perform(client, table, index, IndexAction::DropIncomplete)?;

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 pub const PRIMARY_KEY: &str = "primary key";
 
 /// The words by which a header names an index, and the index's name in a `Scan`.
-const PHRASES: [(&str, &str); 10] = [
+const PHRASES: [(&str, &str); 11] = [
     ("primary key", PRIMARY_KEY),
     ("on event_id", "event_id"),
     ("the ids of unfinished rows", "unfinished"),
@@ -17,6 +17,7 @@ const PHRASES: [(&str, &str); 10] = [
     ("index of such events", "held"),
     ("by due time", "due"),
     ("on expired_at", "expiring"),
+    ("index of expired events", "expired"),
     ("of secret events", "secret"),
 ];
 
