@@ -45,7 +45,8 @@ outboxd_matched as materialized (
         and ($key is null or (ordering_key collate "C") = $key)
         and ($statuses is null or status::text = any($statuses))
         and ($older_than is null or {aged_from} <= to_timestamp($began) - make_interval(secs => $older_than))
-        and ($newer_than is null or created_at >= to_timestamp($began) - make_interval(secs => $newer_than))
+        and ($newer_than is null or case when status::text = 'EXPIRED' then {expiry_time} else created_at end
+            >= to_timestamp($began) - make_interval(secs => $newer_than))
         and ($published_since is null or {published} >= to_timestamp($published_since))
         -- Times are printed in whole milliseconds, and a printed time must select its own event.
         and ($published_until is null or date_trunc('milliseconds', {published}) <= to_timestamp($published_until))

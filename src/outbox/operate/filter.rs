@@ -142,7 +142,8 @@ pub struct Filter {
     /// The event must have been created at least this long ago, by the database's clock. The age of a WAITING event
     /// that was scheduled for later counts from its due time.
     pub older_than: Option<Duration>,
-    /// The event must have been created at most this long ago, by the database's clock.
+    /// The event must have been created at most this long ago, by the database's clock. The age of an EXPIRED event
+    /// counts from its expiry.
     pub newer_than: Option<Duration>,
     /// The event must have been published at or after this time.
     pub published_since: Option<When>,

@@ -285,3 +285,15 @@ mod slow {
         assert_eq!(listed(&world, &["--newest", "--status", "published"]), ids[..1]);
     }
 }
+
+#[test]
+fn newer_than_takes_an_expired_event_by_its_expiry_and_any_other_by_its_creation() {
+    let mut world = World::new();
+    for (status, changed) in [("EXPIRED", "5 minutes"), ("EXPIRED", "1 day"), ("DEAD", "5 minutes")] {
+        let values = format!("'{status}', now() - interval '7 days', now() - interval '{changed}'");
+        world.insert_with("t", "{}", "status, created_at, available_at", &values);
+    }
+    let retry = world.outboxd(&["retry", "--status", "expired,dead", "--no-deadline", "--newer-than", "2h"]);
+    assert_eq!(retry.code, Some(0), "{retry:?}");
+    assert_eq!([1, 2, 3].map(|row| world.row(row).status), ["FAILED", "EXPIRED", "DEAD"]);
+}
