@@ -387,7 +387,8 @@ with here as (
         case when is_standby then 'standby' else 'session' end as kind,
         pid::text as name,
         application_name as application,
-        extract(epoch from clock_timestamp() - xact_start)::float8 as seconds,
+        -- An idle session reads its notifications in short transactions, which the server dates from its last statement.
+        case when state <> 'idle' then extract(epoch from clock_timestamp() - xact_start)::float8 end as seconds,
         greatest(age(backend_xid), age(backend_xmin))::bigint as transactions,
         case
             when backend_xmin in (select xid from writing) then coalesce(age(backend_xid), 0)

@@ -83,8 +83,8 @@ pub(super) fn finding(
     let what =
         format!("table {table} has timestamp columns without a time zone ({}), {effect}", names.join(", "));
     let remedy = format!(
-        "set time_zone to the zone in which the application writes these columns; if that is the session's \
-         zone, write time_zone = {zone:?}"
+        "set time_zone to the name of the zone in which the application writes these columns; this session's \
+         zone is {zone}"
     );
     Ok(Some(Finding::warning("time_zone", what, remedy).fatal_if(is_fatal)))
 }
