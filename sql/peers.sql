@@ -17,10 +17,10 @@
 -- Locks: a shared advisory lock for each announced value, without waiting, until the session ends. Every role can read
 -- the locks in pg_locks. The first key is a hash of the table and of the value's place. The last release of outboxd reads the
 -- same places. The second key is this:
---   1 to 6  the hash of a fact. Stage 1 announces no sixth fact
+--   1 to 6  the hash of a fact, of which the first is the relay's id. Stage 1 announces no sixth fact
 --   7       the poll interval, in seconds
 --   8       the time since which the relay has worked, in seconds since 1970 by the server's clock
---   9       the time since which it has stood by. A relay that stands by announces nothing else, and so blocks nobody
+--   9       the time since which it has stood by. A relay that stands by announces only this and its id, and so blocks nobody
 -- Behind a pooler the locks would outlive the relay, so none is taken.
 --
 -- A relay that may meet an obstacle first takes an exclusive advisory lock, until the statement ends. So of two relays
@@ -50,6 +50,7 @@ with session as materialized (
             else 0
         end) as likeness,
         bool_or(objid = value::oid) filter (where place = 6) as same_routes,
+        min(objid::int8) filter (where place = 1) as relay,
         min(objid::int8) filter (where place = 6) as routes,
         min(objid::int8) filter (where place = 7) as interval_s,
         min(objid::int8) filter (where place = 8) as working_since,
@@ -65,7 +66,7 @@ with session as materialized (
 ), shown as materialized (
     select count(pg_try_advisory_lock_shared(key, value))
     from places, session, verdict
-    where is_direct and works = (place < 9)
+    where is_direct and (works = (place < 9) or place = 1 and $waited_s is not null)
 ), kept_alive as materialized (
     -- Without keepalives, the locks of a machine that has vanished would keep another relay waiting for hours.
     select count(set_config('tcp_keepalives_' || name, value, false))
@@ -74,6 +75,7 @@ with session as materialized (
 )
 select
     works, is_direct, concat('session ', pid, ' of ' || usename, ' from ' || host(client_addr)) as who,
+    pid, relay, host(client_addr) as address,
     is_working, likeness, same_routes, routes, interval_s, now_s - working_since as worked_s, now_s - waiting_since as waited_s
 from session cross join verdict cross join shown cross join kept_alive
     left join others on true

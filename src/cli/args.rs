@@ -190,9 +190,11 @@ fn status() -> Command {
         "listen",
         "max_failures",
         "on_dead",
+        "alert_queues",
+        "alert_queue_max",
     ];
     settings(Command::new("status"), &names)
-        .about("Show the backlog, and whether both servers are reachable")
+        .about("Show the backlog, the relays, the consumers' queues and both servers")
         .arg(switch("json", "print JSON"))
         .arg(switch("no-history", "do not count the finished events, which reads the whole table"))
         .after_help(examples("outboxd status", "outboxd status --json --config /etc/outboxd/outboxd.toml"))

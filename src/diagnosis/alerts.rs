@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::observation::Observation;
-use super::{secrets, split};
+use super::{Alert, queues, secrets, split};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::item;
@@ -45,7 +45,13 @@ pub(crate) fn usually_late_after(settings: &Settings) -> Duration {
     late_after(WAIT_MAX, settings.interval)
 }
 
-/// Returns the alerts that follow from an observation.
+/// Returns all alerts that follow from an observation, with those on its queues last.
+pub(crate) fn with_queues(seen: &Observation, settings: &Settings) -> Vec<Alert> {
+    let of_outbox = of(seen, settings).into_iter().map(|finding| Alert { finding, queue: None });
+    of_outbox.chain(seen.queues.iter().filter_map(|queue| queues::alert(queue, settings))).collect()
+}
+
+/// Returns the alerts that follow from an observation, apart from those on its queues.
 pub(crate) fn of(seen: &Observation, settings: &Settings) -> Vec<Finding> {
     let Observation { events, late_after, .. } = seen;
     let table = &settings.database.table;

@@ -13,7 +13,7 @@ pub(crate) mod events;
 mod listen;
 mod observation;
 pub(crate) mod peers;
-mod queues;
+pub(crate) mod queues;
 mod routing;
 mod secrets;
 mod server_state;

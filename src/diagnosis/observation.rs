@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use super::queues::Queue;
 use super::{copies, sources};
 use crate::error::Result;
 use crate::error::finding::Finding;
@@ -47,6 +48,8 @@ pub(crate) struct Observation {
     pub(crate) peers: Peers,
     /// The broker with which `peers` were compared.
     pub(crate) broker: Option<ConnectedNode>,
+    /// The queues of `alert_queues`. The status page has none, because a relay watches no queue.
+    pub(crate) queues: Vec<Queue>,
     /// This is true if a server cannot be used, which explains why events wait.
     pub(crate) has_outage: bool,
 

@@ -6,6 +6,10 @@ use crate::outbox::Outbox;
 use crate::outbox::inspect::{self, Peers};
 use crate::publisher::ConnectedNode;
 
+/// Says which relays a command cannot see, so that nobody takes an empty list for proof.
+pub(crate) const UNSEEN: &str =
+    "a relay cannot be seen if it connects through a pooler, runs from cron, or has not reached its broker";
+
 /// Returns the relays of the table, compared with the command's routes, and with its `broker` if it has one. Also
 /// applies [`doubt_max_failures`].
 pub(crate) fn read(outbox: &mut Outbox, broker: Option<&ConnectedNode>) -> Result<Peers> {

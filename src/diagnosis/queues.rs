@@ -1,5 +1,5 @@
-//! Judges the queues that the setting `alert_queues` names. Only `alerts` and `check` look at them, and the running
-//! relay never does.
+//! Judges the queues that the setting `alert_queues` names. Only `alerts`, `status` and `check` look at them, and the
+//! running relay never does.
 
 use super::Alert;
 use crate::config::Settings;
@@ -13,28 +13,41 @@ const ITEM: &str = "queue";
 const NO_CONSUMER: &str = "no_consumer";
 const QUEUE_LENGTH: &str = "queue_length";
 
-/// Returns at most one alert for each queue.
-pub(super) fn alerts(session: &mut Session, settings: &Settings) -> Vec<Alert> {
-    let alert = |(queue, state): (&String, QueueState)| {
-        let finding = match counts(queue, state, settings) {
-            Ok(counts) => backlog(queue, counts, settings)?,
-            Err(unknown) => unknown,
-        };
-        Some(Alert { finding: finding.fatal_if(true), queue: Some(queue.clone()) })
+/// One of the queues of `alert_queues`, as the broker has described it.
+#[derive(Clone)]
+pub(crate) struct Queue {
+    pub(crate) name: String,
+    /// The numbers of its ready messages and consumers, or the warning that says why they are not known.
+    pub(crate) counts: Result<QueueCounts, Finding>,
+}
+
+/// Asks for the queues. Call it before the session publishes anything.
+pub(crate) fn read(session: &mut Session, settings: &Settings) -> Vec<Queue> {
+    let states = session.count_queues(&settings.alert_queues);
+    let queue =
+        |(name, state): (&String, _)| Queue { name: name.clone(), counts: counts(name, state, settings) };
+    settings.alert_queues.iter().zip(states).map(queue).collect()
+}
+
+/// Returns the queue's alert, if it raises one.
+pub(super) fn alert(Queue { name, counts }: &Queue, settings: &Settings) -> Option<Alert> {
+    let finding = match counts {
+        Ok(counts) => backlog(name, *counts, settings)?,
+        Err(unknown) => unknown.clone(),
     };
-    read_states(session, settings).filter_map(alert).collect()
+    Some(Alert { finding: finding.fatal_if(true), queue: Some(name.clone()) })
 }
 
 /// Returns a finding for each queue. It is a warning if that queue would raise an alert.
 pub(super) fn findings(session: &mut Session, settings: &Settings) -> Vec<Finding> {
-    let finding = |(queue, state): (&String, QueueState)| match counts(queue, state, settings) {
-        Ok(counts) => match backlog(queue, counts, settings) {
+    let finding = |Queue { name, counts }| match counts {
+        Ok(counts) => match backlog(&name, counts, settings) {
             Some(warning) => Finding { item: ITEM, ..warning },
-            None => Finding::ok(ITEM, described(queue, counts)),
+            None => Finding::ok(ITEM, described(&name, counts)),
         },
         Err(unknown) => unknown,
     };
-    read_states(session, settings).map(finding).collect()
+    read(session, settings).into_iter().map(finding).collect()
 }
 
 /// Returns a warning if there is a limit, but no queue to which it applies.
@@ -42,13 +55,6 @@ pub(super) fn needless_max(settings: &Settings) -> Option<Finding> {
     let text = "alert_queue_max has no effect, because alert_queues names no queue";
     let is_needless = settings.alert_queue_max.is_some() && settings.alert_queues.is_empty();
     is_needless.then(|| Finding::warning("alerts", text, "name the queues in alert_queues"))
-}
-
-fn read_states<'a>(
-    session: &mut Session,
-    settings: &'a Settings,
-) -> impl Iterator<Item = (&'a String, QueueState)> {
-    settings.alert_queues.iter().zip(session.count_queues(&settings.alert_queues))
 }
 
 /// Returns the numbers of the queue's ready messages and consumers, or the warning that says why they are not known.
@@ -106,14 +112,18 @@ fn backlog(queue: &str, counts: QueueCounts, settings: &Settings) -> Option<Find
     Some(Finding::warning(QUEUE_LENGTH, format!("{text}, and alert_queue_max is {max}"), remedy))
 }
 
-fn described(queue: &str, QueueCounts { ready, consumers }: QueueCounts) -> String {
+fn described(queue: &str, counts: QueueCounts) -> String {
+    format!("queue {queue:?} has {}", in_words(counts))
+}
+
+pub(crate) fn in_words(QueueCounts { ready, consumers }: QueueCounts) -> String {
     let messages = if ready == 1 { "message" } else { "messages" };
     let consumers = match consumers {
         0 => "no consumer".into(),
         1 => "1 consumer".into(),
         count => format!("{count} consumers"),
     };
-    format!("queue {queue:?} has {ready} ready {messages} and {consumers}")
+    format!("{ready} ready {messages} and {consumers}")
 }
 
 fn rabbitmqctl(command: &'static str, settings: &Settings) -> ShellCommand {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::observation::{Depth, Observation};
+use super::queues::Queue;
 use super::{ServerState, alerts, peers, queues};
 use crate::config::Settings;
 use crate::error::finding::Finding;
@@ -33,16 +34,15 @@ impl Verdict {
         let table = &settings.database.table;
         let late_after = alerts::late_after(wait_max, settings.interval);
         let mut findings = Vec::new();
-        let mut queue_alerts = Vec::new();
-        let broker = check_broker(settings, &mut findings, &mut queue_alerts);
-        let mut seen = Observation { late_after, broker: broker.clone().ok(), ..Observation::default() };
+        let mut seen = Observation { late_after, ..Observation::default() };
+        let broker = check_broker(settings, &mut findings, &mut seen.queues);
+        seen.broker = broker.clone().ok();
         let database = Outbox::with(settings).together(|outbox| {
             seen.peers = peers::read(outbox, seen.broker.as_ref())?;
             seen.complete(outbox, Depth::ALERTS)
         });
         let is_blocked = !findings.is_empty();
         seen.has_outage = is_blocked || broker.is_err() || database.is_err();
-        findings.extend(alerts::of(&seen, settings));
 
         let mut failures = Vec::new();
         for (server, error) in [("broker", broker.err()), ("database", database.err())] {
@@ -53,7 +53,7 @@ impl Verdict {
         }
 
         let mut alerts: Vec<_> = findings.into_iter().map(|finding| Alert { finding, queue: None }).collect();
-        alerts.extend(queue_alerts);
+        alerts.extend(alerts::with_queues(&seen, settings));
         alerts.retain(|alert| !settings.ignores_alert(alert.finding.item));
         Self { alerts, failures }
     }
@@ -63,10 +63,10 @@ impl Verdict {
 fn check_broker(
     settings: &Settings,
     findings: &mut Vec<Finding>,
-    queue_alerts: &mut Vec<Alert>,
+    seen_queues: &mut Vec<Queue>,
 ) -> Result<ConnectedNode> {
     let mut session = Session::with(settings)?;
-    *queue_alerts = queues::alerts(&mut session, settings);
+    *seen_queues = queues::read(&mut session, settings);
 
     let mut answer = session.probe();
     for _ in 1..PROBES_MAX {

@@ -4,8 +4,10 @@ use serde_json::{Map, Value, json};
 
 use super::{BrokerView, DatabaseView, Overview, blocking_reason};
 use crate::config::TableName;
+use crate::diagnosis::queues::Queue;
 use crate::error::finding::Finding;
 use crate::error::{Error, Result};
+use crate::outbox::inspect::SeenRelay;
 use crate::outbox::operate::DEPTH_MAX;
 use crate::outbox::operate::refusals::{RefusalGroup, Refusals};
 use crate::outbox::{BlockedKey, BlockedKeys, OldSnapshot};
@@ -51,6 +53,8 @@ impl Overview {
             "table": self.table.to_string(),
             "database": database,
             "broker": broker,
+            "relays": seen.map(|seen| Value::from_iter(seen.relays.iter().map(relay_json))),
+            "queues": self.broker.as_ref().ok().map(|broker| Value::from_iter(broker.queues.iter().map(queue_json))),
             "counts": counts,
             "due": backlog.map(|backlog| backlog.due),
             "younger_than_min_age": backlog.map(|backlog| backlog.young),
@@ -81,6 +85,25 @@ impl DatabaseView {
 /// Converts one section of the status to a JSON array. Returns `None` if the section could not be read.
 fn list<T>(part: &Result<Vec<T>>, each: fn(&T) -> Value) -> Option<Value> {
     Some(part.as_ref().ok()?.iter().map(each).collect())
+}
+
+fn relay_json(relay: &SeenRelay) -> Value {
+    json!({
+        "state": if relay.works { "working" } else { "standing_by" },
+        "age_seconds": relay.age.as_secs(),
+        "address": relay.address,
+        "sessions": relay.sessions,
+    })
+}
+
+fn queue_json(Queue { name, counts }: &Queue) -> Value {
+    let known = counts.as_ref().ok();
+    json!({
+        "name": name,
+        "messages": known.map(|counts| counts.ready),
+        "consumers": known.map(|counts| counts.consumers),
+        "error": counts.as_ref().err().map(Finding::to_string),
+    })
 }
 
 fn snapshot_json(snapshot: &OldSnapshot) -> Value {

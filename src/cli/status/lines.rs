@@ -6,10 +6,12 @@ use super::{BrokerView, Overview, STATUSES, blocking_reason};
 use crate::cli::layout::{Line, Severity, Tone};
 use crate::cli::print;
 use crate::config::TableName;
-use crate::diagnosis::alerts;
+use crate::diagnosis::queues::{self, Queue};
+use crate::diagnosis::{alerts, peers};
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::error::{Error, Result};
+use crate::outbox::inspect::SeenRelay;
 use crate::outbox::operate::refusals::{RefusalGroup, Refusals};
 use crate::outbox::operate::{DEPTH_MAX, KEYS_MAX, with_new_causes};
 use crate::outbox::{Backlog, BlockedKey, BlockedKeys, ServerInfo};
@@ -23,6 +25,12 @@ const NAME_WIDTH: usize = 9;
 impl Overview {
     pub(super) fn lines(&self, min_age: &str) -> Vec<Line> {
         let mut lines = vec![named("table").text(&self.table), self.database_line(), self.broker_line()];
+        if let Ok(seen) = &self.database {
+            lines.extend(relay_lines(&seen.relays));
+        }
+        if let Ok(broker) = &self.broker {
+            lines.extend(broker.queues.iter().map(queue_line));
+        }
         let Ok(seen) = &self.database else { return lines };
 
         lines.push(Line::default());
@@ -102,6 +110,28 @@ impl Overview {
         }
         lines.extend(below);
         lines
+    }
+}
+
+fn relay_lines(relays: &[SeenRelay]) -> Vec<Line> {
+    if relays.is_empty() {
+        return vec![named("relay").text(format_args!("none is seen; {}", peers::UNSEEN))];
+    }
+    let line = |relay: &SeenRelay| {
+        let (tone, state) =
+            if relay.works { (Tone::Good, "working") } else { (Tone::Warning, "standing by") };
+        let address = relay.address.as_ref().map(|address| format!(", from {address}")).unwrap_or_default();
+        named("relay").toned(tone, state).text(format_args!(" for {}{address}", text::age(relay.age)))
+    };
+    relays.iter().map(line).collect()
+}
+
+/// The queue's alert says why its counts are not known.
+fn queue_line(Queue { name, counts }: &Queue) -> Line {
+    let line = named("queue").text(format_args!("{name}: "));
+    match counts {
+        Ok(counts) => line.text(queues::in_words(*counts)),
+        Err(_) => line.toned(Tone::Bad, "not counted"),
     }
 }
 

@@ -1,4 +1,5 @@
-//! `outboxd status`: prints the event counts and the backlog, and whether both servers are reachable.
+//! `outboxd status`: prints the event counts, the backlog, the relays and the queues, and whether both servers are
+//! reachable.
 //!
 //! This file reads the servers. `lines.rs` describes the result for people, and `json.rs` for programs.
 
@@ -10,11 +11,13 @@ use std::collections::BTreeMap;
 use super::exit::Exit;
 use super::print::{self, Format};
 use crate::config::{Settings, TableName};
+use crate::diagnosis::queues::{self, Queue};
 use crate::diagnosis::split::OtherRoutes;
 use crate::diagnosis::{self, Depth, Observation, alerts, events, peers};
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::error::{Error, Result, item};
+use crate::outbox::inspect::SeenRelay;
 use crate::outbox::operate::backlog::sample_backlog;
 use crate::outbox::operate::refusals::{Refusals, refusals};
 use crate::outbox::operate::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, snapshot_holders};
@@ -48,12 +51,14 @@ struct BrokerView {
     /// The broker node that answered. It is set only if the URL names several nodes.
     node: Option<String>,
     connected_to: ConnectedNode,
+    queues: Vec<Queue>,
     /// The result of probing for alarms. It is an error if the broker blocks publishers.
     alarms: Result<Alarms>,
 }
 
 struct DatabaseView {
     server: ServerInfo,
+    relays: Vec<SeenRelay>,
     /// The number of events in each status, or `None` for a status that was not counted.
     counts: Vec<(String, Option<u64>)>,
     backlog: Backlog,
@@ -98,6 +103,7 @@ fn read_overview(config: &Settings, format: Format, history: History) -> Overvie
             info: session.broker(),
             node: session.node(),
             connected_to,
+            queues: queues::read(&mut session, config),
             alarms: session.probe(),
         };
         session.close(CLOSE_MAX);
@@ -161,6 +167,7 @@ fn read_database(
         sources: Some(sources.clone().unwrap_or_default()),
         peers,
         broker: connected_to,
+        queues: broker.map(|broker| broker.queues.clone()).unwrap_or_default(),
         has_outage: !could_send,
         ..Observation::default()
     };
@@ -170,12 +177,14 @@ fn read_database(
         // The JSON has no alerts.
         Format::Json => Ok(()),
     };
-    let mut alerts = alerts::of(&seen, config);
+    let mut alerts =
+        Vec::from_iter(alerts::with_queues(&seen, config).into_iter().map(|alert| alert.finding));
     alerts.retain(|alert| ![alerts::ROW_SECURITY, item::SOURCE].contains(&alert.item));
 
     let backoff_note = events::backoff_note(outbox, &backlog);
     Ok(DatabaseView {
         server,
+        relays: seen.peers.relays,
         counts: counts.by_status,
         backlog,
         backoff_note,

@@ -28,8 +28,8 @@ use super::table::zones::{self, Age};
 
 pub(crate) use durability::{Durability, durability};
 pub(crate) use peers::{
-    Announcement, Conditions, Likeness, Meeting, Peer, Peers, RelayFacts, StandBy, meet_peers, peers,
-    rehearse_claim, stay_visible,
+    Announcement, Conditions, Likeness, Meeting, Peer, Peers, RelayFacts, SeenRelay, StandBy, meet_peers,
+    peers, rehearse_claim, stay_visible,
 };
 pub(crate) use server::ServerFacts;
 pub(crate) use table::{EventKind, Grants, Onlooker, Plan, Sees};

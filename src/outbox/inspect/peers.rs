@@ -113,6 +113,42 @@ pub(crate) struct StandBy {
 pub(crate) struct Peers {
     pub(crate) working: Vec<Peer>,
     pub(crate) standing_by: Vec<StandBy>,
+    /// The relays to which those sessions belong, without stage 1.
+    pub(crate) relays: Vec<SeenRelay>,
+}
+
+/// A relay that has a session on the table.
+#[derive(Debug, Clone)]
+pub(crate) struct SeenRelay {
+    /// A hash of the relay's id, unless the relay does not announce it.
+    id: Option<i64>,
+    /// If this is false, the relay stands by.
+    pub(crate) works: bool,
+    /// The time for which the relay has worked, or has stood by.
+    pub(crate) age: Duration,
+    /// The relay's address, if the server shows it to this role.
+    pub(crate) address: Option<String>,
+    /// The process ids of the relay's sessions.
+    pub(crate) sessions: Vec<i32>,
+}
+
+impl Peers {
+    /// Adds the session in `row` to its relay. A relay that has taken over may still have a session that stood by.
+    fn add_relay(&mut self, row: &Row, works: bool, age: Duration) -> QueryResult<()> {
+        let id: Option<i64> = row.try_get("relay")?;
+        let session = row.try_get("pid")?;
+        match self.relays.iter_mut().find(|relay| id.is_some() && relay.id == id) {
+            Some(relay) => {
+                (relay.works, relay.age) = (relay.works, relay.age).max((works, age));
+                relay.sessions.push(session);
+            }
+            None => {
+                let address = row.try_get("address")?;
+                self.relays.push(SeenRelay { id, works, age, address, sessions: vec![session] });
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The values that a working relay announces.
@@ -273,16 +309,22 @@ impl Meeting {
             let session = row.try_get("who")?;
             // A session that has gone on to work still has the lock with which it stood by.
             if row.try_get::<_, Option<bool>>("is_working")? == Some(true) {
-                meeting.peers.working.push(Peer {
+                let peer = Peer {
                     session,
                     likeness: Likeness(row.try_get("likeness")?),
                     same_routes: row.try_get("same_routes")?,
                     routes: row.try_get("routes")?,
                     interval: duration(row.try_get("interval_s")?),
                     worked: duration(row.try_get("worked_s")?),
-                });
+                };
+                if peer.likeness.has_routes() {
+                    meeting.peers.add_relay(&row, true, peer.worked)?;
+                }
+                meeting.peers.working.push(peer);
             } else if let Some(waited_s) = row.try_get("waited_s")? {
-                meeting.peers.standing_by.push(StandBy { session, waited: duration(waited_s) });
+                let waited = duration(waited_s);
+                meeting.peers.add_relay(&row, false, waited)?;
+                meeting.peers.standing_by.push(StandBy { session, waited });
             }
         }
         Ok(meeting)
