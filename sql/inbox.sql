@@ -119,3 +119,36 @@ select array(
     from unnest($event_ids) as wanted (event_id)
     cross join lateral (select from event_inbox where consumer = $consumer and event_id = wanted.event_id limit 1) as found
 ) as ids
+
+-- name: access
+-- Returns whether the inbox and the table of its cutoff exist, and whether row security applies to the role on the inbox.
+-- Reads the catalog only.
+select
+    inbox is not null as has_inbox,
+    to_regclass('event_inbox_purged') is not null as has_cutoff,
+    coalesce(row_security_active(inbox), false) as has_row_security
+from to_regclass('event_inbox') as inbox
+
+-- name: receipts
+-- Lists the first consumers by name, each with the time at which it has handled an event, or null. Each row also has the
+-- inbox's cutoff, which {cutoff} yields.
+-- Index: primary key, with two look-ups for each consumer, however many rows it has. Locks: none.
+-- $event_id text
+-- $consumers_max int4
+with recursive consumers (name, number) as (
+    select (select consumer from event_inbox order by consumer limit 1), 1
+    union all
+    select (select consumer from event_inbox where consumer > name order by consumer limit 1), number + 1
+    from consumers
+    where name is not null and number < $consumers_max
+)
+select name::text, {time receipt.received_at} as handled_at, {time purged.cutoff} as cutoff, {age purged.cutoff} as cutoff_age
+from consumers
+cross join (select ({cutoff})::timestamptz as cutoff) as purged
+left join lateral (select received_at from event_inbox where consumer = name and event_id = $event_id limit 1) as receipt on true
+where name is not null
+order by number
+
+-- name: cutoff
+-- Yields the time up to which the inbox was purged, for `receipts`. Locks: none.
+select max(received_before) from event_inbox_purged

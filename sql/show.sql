@@ -52,6 +52,7 @@ select
     judged.state,
     {time waits.until} as due_at,
     -{age waits.until} as due_in,
+    {age waits.due_since} as due_for,
     -- may_lock says whether the statement `row_lock` can run. That statement tests whether a row is locked by trying to
     -- lock it, which needs the UPDATE privilege and fails in a read-only transaction, as on a standby.
     not (pg_is_in_recovery() or current_setting('default_transaction_read_only')::boolean)
@@ -63,7 +64,8 @@ cross join lateral (
         when 'young' then created_at + make_interval(secs => $min_age)
         when 'tried' then last_retried_at
         else available_at
-    end as until
+    end as until,
+    {due_since} as due_since
 ) as waits
 where {of_id $id}
 order by outbox.id

@@ -1,8 +1,10 @@
 //! The audit compares the PUBLISHED events with a consumer's inbox, page by page. It never writes to either table.
+//! `receipts.rs` asks the other way round, for one event and all consumers.
 
 mod evidence;
 mod overtaken;
 mod reader;
+mod receipts;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -24,6 +26,8 @@ use crate::route::RouteTable;
 use evidence::{DESTINATIONS_MAX, Evidence, KEPT_SECONDS, Publication};
 use overtaken::Gaps;
 use reader::{InboxReader, report_hidden};
+
+pub(crate) use receipts::{Receipts, receipts};
 
 const WHAT: &str = "auditing events";
 

@@ -3,14 +3,16 @@
 
 use std::collections::{HashMap, HashSet};
 
+use postgres::Client;
+
 use super::Audit;
-use crate::config::TableName;
+use crate::config::{Database, TableName};
 use crate::error::finding::Finding;
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result};
 use crate::inbox::{check_name, with_inbox_remedy};
 use crate::outbox::Outbox;
-use crate::outbox::connect::connection::Question;
+use crate::outbox::connect::connection::{QueryResult, Question};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::session::DatabaseSession;
@@ -48,9 +50,7 @@ impl<'a> InboxReader<'a> {
             let state =
                 Fields(reader.in_transaction(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);
             reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
-            let Some(inbox) = TableName::parse("event_inbox") else { return Ok(()) };
-            let hidden = reader.in_transaction(move |client| row_security::hidden(client, &inbox))?;
-            report_hidden(hidden, "the audit may count handled events as missing")
+            report_hidden(reader.in_transaction(hidden)?, "the audit may count handled events as missing")
         })?;
         if audit.inbox.is_some() {
             // The inbox's clock is read first, so the delay between the two queries can only overstate the skew. That
@@ -116,25 +116,35 @@ impl<'a> InboxReader<'a> {
     }
 
     fn in_transaction<T: Send + 'static>(&mut self, query: impl Question<T> + Send + 'static) -> Result<T> {
-        let answer = self
-            .session
-            .on_connection(WHAT, move |connection| Ok(connection.ask(sql::session::BY_INDEX, query)))?;
-
-        let (other, init) = match self.audit.inbox {
-            Some(_) => {
-                ("check the inbox's URL", ShellCommand::new("outboxd init --inbox --database-url INBOX_URL"))
-            }
-            None => ("name the consumer's database with --inbox-url", shell::command("init --inbox", None)),
-        };
-        let remedy = Remedy::step(
-            format!(
-                "database {} has no inbox: {other}, or create the table event_inbox by running:",
-                self.address
-            ),
-            init,
-        );
-        answer.map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, remedy))
+        read_inbox(&mut self.session, self.audit.inbox.as_ref(), query)
     }
+}
+
+/// Asks a question about the inbox. `inbox` is the session's database, if that is not the outbox's.
+pub(super) fn read_inbox<T: Send + 'static>(
+    session: &mut DatabaseSession,
+    inbox: Option<&Database>,
+    query: impl Question<T> + Send + 'static,
+) -> Result<T> {
+    let answer =
+        session.on_connection(WHAT, move |connection| Ok(connection.ask(sql::session::BY_INDEX, query)))?;
+    let (lack, init) = match inbox {
+        Some(database) => (
+            format!("database {} has no inbox: check the inbox's URL", database.describe()),
+            ShellCommand::new("outboxd init --inbox --database-url INBOX_URL"),
+        ),
+        None => (
+            "the outbox's database has no inbox: name the consumer's database with --inbox-url".into(),
+            shell::command("init --inbox", None),
+        ),
+    };
+    let remedy = Remedy::step(format!("{lack}, or create the table event_inbox by running:"), init);
+    answer.map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, remedy))
+}
+
+/// Returns the finding that row security hides some or all of the inbox's rows from the role.
+pub(super) fn hidden(client: &mut Client) -> QueryResult<Option<Finding>> {
+    row_security::hidden(client, &TableName { schema: None, name: "event_inbox".into() })
 }
 
 /// Fails if row security hides all rows of a table. If it may hide only some rows, this just logs a warning, because

@@ -254,6 +254,12 @@ pub(crate) fn may_be_duplicate(last_error: Option<&str>) -> bool {
     unconfirmed_in_a_row(last_error) > 0 || was_sent_again(last_error) || last_error.is_some_and(is_in_doubt)
 }
 
+/// Returns whether `last_error` says that the application has cancelled the event. A short column truncates the mark.
+pub(crate) fn was_cancelled(last_error: Option<&str>) -> bool {
+    last_error
+        .is_some_and(|text| text.starts_with(CANCELLED) || (!text.is_empty() && CANCELLED.starts_with(text)))
+}
+
 /// Returns whether `last_error` says that an operator has retried the event.
 pub(crate) fn was_retried(last_error: Option<&str>) -> bool {
     was_sent_again(last_error) || last_error.is_some_and(|text| text.starts_with(RETRIED))

@@ -1,8 +1,6 @@
 //! The `outboxd audit` command. It prints the missing events as they are found, so that its memory use does not grow
 //! with their number.
 
-mod inbox_url;
-
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -10,6 +8,7 @@ use clap::{ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::filter;
+use super::inbox_url;
 use super::no_match;
 use super::report::{events, fields, merged};
 use crate::cli::document;

@@ -5,6 +5,7 @@ mod audit;
 mod change;
 mod doubt;
 mod filter;
+mod inbox_url;
 mod list;
 mod no_match;
 mod purge;
@@ -53,7 +54,7 @@ pub(super) fn perform(name: &str, matches: &ArgMatches, environment: &Environmen
     }
     let mut outbox = Outbox::with(&config);
     let result = match name {
-        "show" => outbox.together(|outbox| show::show(outbox, &config.routing, matches)),
+        "show" => outbox.together(|outbox| show::show(outbox, &config, matches, environment)),
         "retry" => outbox.together(|outbox| retry::retry(outbox, matches)),
         "skip" => outbox.together(|outbox| skip::skip(outbox, matches)),
         "purge" => outbox.together(|outbox| purge::purge(outbox, config.retention, matches)),

@@ -1,18 +1,25 @@
-//! The `outboxd show` command, which prints one event and explains why it is or is not due.
+//! The `outboxd show` command, which prints one event, explains why it is or is not due, and follows a published one to
+//! its consumers.
+
+mod fate;
 
 use std::io::{IsTerminal, stdout};
 
 use clap::{Arg, ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::filter;
 use super::report::{self, fields};
+use super::{filter, inbox_url};
+use crate::audit::receipts;
+use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
 use crate::cli::layout::{Line, Tone};
 use crate::cli::preview::{Printable, text_or_base64};
 use crate::cli::print;
+use crate::config::{Settings, TableName};
 use crate::diagnosis::peers;
+use crate::diagnosis::split::OtherRoutes;
 use crate::error::Error;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
@@ -20,7 +27,6 @@ use crate::event::Headers;
 use crate::message::{Message, parse_exactly};
 use crate::outbox::operate::{erased_among, named, report_hidden_rows};
 use crate::outbox::{self, Outbox, Reference, Shown, Standing, Status};
-use crate::route::RouteTable;
 use crate::shell;
 use crate::text;
 
@@ -53,13 +59,14 @@ pub(super) fn command() -> Command {
         ["min_age", "listen", "max_age", "max_failures", "on_dead", "payload_max", "exchange", "routing_key"];
     let command =
         Command::new("show")
-            .about("Show one event, and why it is or is not due now")
+            .about("Show one event: why it waits, or which consumers have handled it")
             .arg(
                 Arg::new("show_id").value_name("ID").required(true).allow_negative_numbers(true).help(
                     "the event's row id or event id; write row:ID or event:ID if a number could be either",
                 ),
             )
             .arg(switch("payload", "also print the event's payload, unless it is secret"))
+            .arg(inbox_url::flag())
             .arg(filter::json());
     filter::with_settings(command, &names)
         // `--listen` has an optional value. Without `=`, `show --listen 42` would read the event's id as that value.
@@ -67,9 +74,16 @@ pub(super) fn command() -> Command {
         .after_help(examples("outboxd show 4711", "outboxd show 01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W --json"))
 }
 
-pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatches) -> Result<Exit, Error> {
+pub(super) fn show(
+    outbox: &mut Outbox,
+    config: &Settings,
+    matches: &ArgMatches,
+    environment: &Environment,
+) -> Result<Exit, Error> {
+    let routing = &config.routing;
     report_hidden_rows(outbox, &["select"])?;
-    let other_routes = peers::other_routes(outbox)?;
+    let peers = peers::read(outbox, None)?;
+    let other_routes = OtherRoutes::of(routing, &peers);
     let name: String = filter::one(matches, "show_id").unwrap_or_default();
     let payload = matches.get_flag("payload");
     let rows = named::named(outbox, std::slice::from_ref(&name))?.concat();
@@ -102,26 +116,57 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatch
         None => None,
     };
     let envelope = match &message {
-        Some(Ok(message)) if route.has_envelope() => Some(envelope_json(message, payload, shown.is_secret())),
+        Some(Ok(message)) if route.has_envelope() => {
+            Some(envelope_json(message, payload, shown.is_secret() || shown.is_erased()))
+        }
         _ => None,
     };
 
-    // The answer only chooses the advice, so damaged headers must not fail the command.
-    let erased = erased_among(outbox, shown.standing.dead_row()).unwrap_or_default();
-    let mut why = shown.standing.explanation_beside(Some(outbox.table()), &erased);
-    if let Some(id) = retryable_backoff(&shown) {
-        let retry = shell::outboxd("retry", outbox.table()).flag("--id", shell::row(id));
-        why = why.then_step("to retry now, run", retry);
-    }
+    let why = match fate::explanation(&shown, &peers.relays, config.interval, outbox.table()) {
+        Some(why) => why,
+        None => explain_standing(outbox, &shown),
+    };
+    let inbox = if shown.is_published() { read_inbox(outbox, &shown, matches, environment) } else { None };
 
     let warning = other_routes.map(|other| other.warning);
-    let details = Details { shown, rows, unreadable, message, envelope, why, warning };
+    let details = Details { shown, rows, unreadable, message, envelope, why, inbox, warning };
     if matches.get_flag("json") {
         print::line(for_output(&document(details, payload).to_string(), text::json_escape));
     } else {
-        print(details, payload);
+        print(details, payload, outbox.table());
     }
     Ok(Exit::Done)
+}
+
+fn explain_standing(outbox: &mut Outbox, shown: &Shown) -> Remedy {
+    // The answer only chooses the advice, so damaged headers must not fail the command.
+    let erased = erased_among(outbox, shown.standing.dead_row()).unwrap_or_default();
+    let why = shown.standing.explanation_beside(Some(outbox.table()), &erased);
+    if let Some(id) = retryable_backoff(shown) {
+        return why.then_step(
+            "to retry now, run",
+            shell::outboxd("retry", outbox.table()).flag("--id", shell::row(id)),
+        );
+    }
+    if shown.standing.is_due() {
+        return why.then_step("if it stays due, run:", shell::outboxd("status", outbox.table()));
+    }
+    why
+}
+
+/// Returns `None` if there is no inbox. No error of the inbox fails the command, whose subject is the outbox.
+fn read_inbox(
+    outbox: &mut Outbox,
+    shown: &Shown,
+    matches: &ArgMatches,
+    environment: &Environment,
+) -> Option<fate::Inbox> {
+    let database = match inbox_url::read(matches, environment, &outbox.config.database) {
+        Ok(database) => database,
+        Err(problems) => return Some(Err(problems.to_string())),
+    };
+    let read = receipts(outbox, database.as_ref(), &shown.listed.event_id, shown.listed.age);
+    read.map_err(|error| error.to_string()).transpose()
 }
 
 /// Returns the row whose back-off keeps this event from being sent, if `retry` can end that back-off. It is the event's
@@ -146,6 +191,7 @@ struct Details {
     envelope: Option<Value>,
     /// A sentence that explains why the event is or is not due.
     why: Remedy,
+    inbox: Option<fate::Inbox>,
     /// The warning that a running relay has other routes.
     warning: Option<Finding>,
 }
@@ -168,7 +214,7 @@ fn columns(shown: &Shown) -> Value {
 }
 
 fn document(details: Details, payload: bool) -> Value {
-    let Details { shown, rows, unreadable, message, envelope, why, warning } = details;
+    let Details { shown, rows, unreadable, message, envelope, why, inbox, warning } = details;
     let route = match message {
         Some(Ok(message)) => fields!(message: exchange, routing_key, mandatory),
         Some(Err(reason)) => json!({ "error": reason }),
@@ -188,6 +234,7 @@ fn document(details: Details, payload: bool) -> Value {
         "route": route,
         "message": envelope,
         "due": { "state": shown.standing.name(), "why": why.to_string() },
+        "inbox": inbox.as_ref().map(fate::inbox_json),
         "rows": rows,
         "warnings": Vec::from_iter(warning.as_ref().map(Finding::to_string)),
         "unreadable": unreadable.into_iter().collect::<Value>(),
@@ -197,8 +244,8 @@ fn document(details: Details, payload: bool) -> Value {
     report::merged(report::merged(columns(&shown), extra), payload.unwrap_or_default())
 }
 
-fn print(details: Details, with_payload: bool) {
-    let Details { shown, rows, unreadable, message, envelope, why, warning } = details;
+fn print(details: Details, with_payload: bool, table: &TableName) {
+    let Details { shown, rows, unreadable, message, envelope, why, inbox, warning } = details;
     let listed = &shown.listed;
     let headers = match &shown.headers {
         Headers::None => "-".into(),
@@ -257,6 +304,9 @@ fn print(details: Details, with_payload: bool) {
         print::lines([Line::new(shared).after_gap()]);
     }
     print::lines([Line::default().advice(&why).after_gap()]);
+    if let Some(inbox) = &inbox {
+        print::lines(fate::consumer_lines(inbox, table));
+    }
     if let Some(warning) = &warning {
         print::lines([Line::default()
             .toned(Tone::Warning, "warning:")

@@ -68,8 +68,13 @@ impl Backlog {
     /// Returns true if an event has been due for so long that no relay seems to be sending. The threshold is five times
     /// the poll `interval`, and at least 60 seconds.
     pub fn is_left_lying(&self, interval: Duration) -> bool {
-        self.oldest_due.is_some_and(|oldest| oldest > interval.saturating_mul(POLLS).max(DUE_MIN))
+        self.oldest_due.is_some_and(|oldest| oldest > usual_wait_max(interval))
     }
+}
+
+/// Returns the longest time for which a relay with this poll `interval` and without a backlog leaves an event due.
+pub(crate) fn usual_wait_max(interval: Duration) -> Duration {
+    interval.saturating_mul(POLLS).max(DUE_MIN)
 }
 
 /// A sample reads at most this many of the oldest unfinished events, and as many of the newest.

@@ -2,8 +2,9 @@
 //! event's row for a moment, to learn whether a relay is sending it.
 
 use std::fmt;
+use std::time::Duration;
 
-use super::filter::Reference;
+use super::filter::{Reference, Status};
 use super::list::{self, Listed, text};
 use super::named::rows_of;
 use super::query::{Fields, Query};
@@ -54,6 +55,8 @@ pub struct Shown {
     pub payload: Option<Vec<u8>>,
     /// The reason why the event is or is not due now.
     pub standing: Standing,
+    /// The time since which the event has been due, if it is. Any wait for an earlier event of its key counts too.
+    pub(crate) due_for: Option<Duration>,
 }
 
 /// The payload is left out, because it may hold a secret.
@@ -74,6 +77,14 @@ impl fmt::Debug for Shown {
 }
 
 impl Shown {
+    pub(crate) fn has_key(&self) -> bool {
+        real_key(self.listed.ordering_key.as_ref()).is_some()
+    }
+
+    pub(crate) fn is_published(&self) -> bool {
+        self.standing == Standing::Finished(Status::Published)
+    }
+
     pub(crate) fn is_secret(&self) -> bool {
         has_mark(&self.headers, SECRET)
     }
@@ -88,9 +99,14 @@ impl Shown {
         let listed = &self.listed;
         let created_at =
             listed.created_at.as_ref().and_then(|text| chrono::DateTime::parse_from_rfc3339(text).ok());
+        // A published event had the mark of a secret when it was sent.
+        let headers = match &self.headers {
+            Headers::Json(text) if self.is_published() => Headers::Json(text.replace(ERASED, SECRET)),
+            headers => headers.clone(),
+        };
         let event = Event {
             ordering_key: listed.ordering_key.clone(),
-            headers: self.headers.clone(),
+            headers,
             exchange: self.exchange.clone(),
             routing_key: self.routing_key.clone(),
             last_error: listed.last_error.clone(),
@@ -111,7 +127,7 @@ impl Shown {
 pub(super) fn show(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
     let Some(mut shown) = find(outbox, show)? else { return Ok(None) };
     let id = shown.listed.id;
-    if shown.standing.awaits_claim() && real_key(shown.listed.ordering_key.as_ref()).is_some() {
+    if shown.standing.awaits_claim() && shown.has_key() {
         if let Some(Shown { listed: Listed { id, status, .. }, standing, .. }) = blocker(outbox, id)? {
             shown.standing = Standing::HeldBack { id, status, because: Box::new(standing) };
         }
@@ -224,6 +240,7 @@ fn read(row: &Fields, unreadable: &[&str], on_dead: OnDead) -> Result<Shown> {
         payload_length: row.get::<Option<i64>>("payload_length")?.map(i64::unsigned_abs),
         payload: row.get::<Option<StoredBytes>>("payload")?.map(|StoredBytes(bytes)| bytes),
         standing: Standing::of(&listed, row.get("state")?, due, on_dead),
+        due_for: row.duration("due_for")?,
         listed,
     })
 }

@@ -156,7 +156,7 @@ impl Standing {
                 held_back.then_step("to release the key, give that event up with:", on_row("skip", id))
             }
             Self::Ending { status, because } => {
-                format!("will not be sent: {because}; the next poll marks it {status}").into()
+                format!("will not be sent: {because}; a running relay will mark it {status}").into()
             }
             Self::Dead { id, blocks_key } => {
                 let blocks =
@@ -214,9 +214,9 @@ mod tests {
             ("WAITING", "young", "younger than min_age, due at T (in 1m 30s)"),
             ("FAILED", "backing_off", "waiting to be retried after a failed attempt, due at T"),
             ("FAILED", "scheduled", "its available_at is in the future"),
-            ("FAILED", "expired", "the next poll marks it EXPIRED"),
-            ("WAITING", "over_max_age", "older than max_age; the next poll marks it EXPIRED"),
-            ("FAILED", "at_limit", "the next poll marks it DEAD"),
+            ("FAILED", "expired", "a running relay will mark it EXPIRED"),
+            ("WAITING", "over_max_age", "older than max_age; a running relay will mark it EXPIRED"),
+            ("FAILED", "at_limit", "a running relay will mark it DEAD"),
             ("DEAD", "due", "dead: fix the cause, then run: outboxd retry --id row:7 --table t;"),
             ("PUBLISHED", "expired", "finished: PUBLISHED"),
             ("waiting", "due", "is unknown to outboxd"),

@@ -29,7 +29,7 @@ fn follow(world: &World, text: &str, start: &str) -> String {
 fn due_ends_when_a_relay_runs() {
     let mut world = World::new();
     world.insert(&world.queue(), "{}");
-    assert!(follow(&world, &raised(&world, "due"), "show").contains("due now"));
+    assert!(follow(&world, &raised(&world, "due"), "show").contains("no relay is seen"));
     world.once(&[], 0);
     assert_quiet(&world, &[]);
 }

@@ -212,7 +212,7 @@ fn the_commands_work_behind_a_pool_of_one_and_leave_no_transaction_and_no_settin
 
     let commands: [(&[&str], &str); 10] = [
         (&["list"], "WAITING"),
-        (&["show", &id], "due now"),
+        (&["show", &id], "no relay is seen"),
         (&["status"], "21"),
         (&["once", "--dry-run"], &queue),
         (&["skip", "--id", &id], "skipped 1"),

@@ -25,6 +25,7 @@ const SAMPLES: Texts = &[
     ("column", "payload"),
     ("condition", "n > 0"),
     ("created_at_rounding", "0.5"),
+    ("cutoff", "inbox::cutoff"),
     ("default", "'NEW'"),
     ("direction", "asc"),
     ("ends", "{recent}"),

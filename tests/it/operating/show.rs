@@ -14,8 +14,8 @@ fn state(world: &World, id: i64, part: &str) -> String {
     let document = json(world, &["show", &id]);
     let why = document["due"]["why"].as_str().unwrap().to_owned();
     assert!(why.contains(part), "{part:?} in {why:?}");
-    // The remaining time is not compared, because a second may pass between the two commands.
-    let (start, _) = why.split_once(" (in ").unwrap_or((&why, ""));
+    // No time is compared, because a second may pass between the two commands.
+    let (start, _) = why.split_once(" (in ").or(why.split_once(" due for ")).unwrap_or((&why, ""));
     let text = says(world, &["show", &id]);
     assert!(text.contains(&format!("\n\n{start}")), "{why:?} in {text}");
     document["due"]["state"].as_str().unwrap().to_owned()
@@ -25,7 +25,8 @@ fn state(world: &World, id: i64, part: &str) -> String {
 fn show_explains_why_an_event_is_or_is_not_due() {
     let mut world = World::new();
     let cases = [
-        (WAITING, "due", "due now"),
+        (WAITING, "due", "late: it has been due for"),
+        (("created_at", "now() - interval '31 seconds'"), "due", "due now"),
         (("created_at", "now()"), "young", "younger than min_age, due at 2"),
         (FAILED, "backing_off", "waiting to be retried after a failed attempt, due at 2"),
         (SCHEDULED, "scheduled", "its available_at is in the future, due at 2"),
@@ -34,8 +35,8 @@ fn show_explains_why_an_event_is_or_is_not_due() {
         (PUBLISHED, "finished", "finished: PUBLISHED"),
         (EXPIRED, "finished", "finished: EXPIRED"),
         (SKIPPED, "finished", "finished: SKIPPED"),
-        (("expired_at, available_at", "now(), now() + interval '1 hour'"), "ending", "marks it EXPIRED"),
-        (("status, fail_count", "'FAILED', 3"), "ending", "marks it DEAD"),
+        (("expired_at, available_at", "now(), now() + interval '1 hour'"), "ending", "will mark it EXPIRED"),
+        (("status, fail_count", "'FAILED', 3"), "ending", "will mark it DEAD"),
     ];
     let before: Vec<i64> = cases.iter().map(|(kind, ..)| write(&mut world, *kind)).collect();
     let contents_before = contents(&mut world);
@@ -52,7 +53,7 @@ fn show_explains_why_an_event_is_or_is_not_due() {
 fn show_reports_a_locked_event_as_being_sent() {
     let mut world = World::new();
     let (head, follower) = (write_keyed(&mut world, "k", WAITING), write_keyed(&mut world, "k", WAITING));
-    assert_eq!(state(&world, follower, "due now"), "due");
+    assert_eq!(state(&world, follower, "late"), "due");
     let relay = sending(&world, head);
     assert_eq!(state(&world, head, "locked by another session"), "sending");
     assert_eq!(state(&world, follower, &format!("(row {head}, WAITING); that event is locked")), "held_back");
@@ -81,7 +82,7 @@ fn show_names_the_event_that_holds_a_later_one_back() {
         );
     }
     let free = write_keyed(&mut world, "e", WAITING);
-    assert_eq!(state(&world, free, "due now"), "due");
+    assert_eq!(state(&world, free, "late"), "due");
 }
 
 #[test]

@@ -169,10 +169,7 @@ fn old_snapshots_lists_a_session_whose_details_the_role_may_not_see() {
     // The role can also run `show`.
     let id = write(&mut world, WAITING).to_string();
     let shown = outboxd_on(&role.url, &["show", &id]);
-    assert!(
-        shown.stdout.contains("due now: a running relay will send it at its next poll; beside many"),
-        "{shown:?}"
-    );
+    assert!(shown.stdout.contains("late: it has been due for"), "{shown:?}");
     drop(watcher);
     let sql = format!("drop owned by {0}; drop role {0}", role.name);
     world.sql(&sql);

@@ -1,0 +1,83 @@
+//! Finds out which consumers have handled one event. This file only reads, and its cost does not grow with the inbox.
+
+use std::time::Duration;
+
+use super::reader::{hidden, read_inbox};
+use crate::config::Database;
+use crate::error::Result;
+use crate::error::finding::Finding;
+use crate::outbox::Outbox;
+use crate::outbox::connect::opener::SessionOpener;
+use crate::outbox::connect::session::DatabaseSession;
+use crate::outbox::operate::query::Fields;
+use crate::outbox::sql::{self, ClientExt, render, values, with_parts};
+
+/// At most this many consumers are listed.
+const CONSUMERS_MAX: usize = 20;
+
+/// What the inbox says about one event.
+#[derive(Default)]
+pub(crate) struct Receipts {
+    /// The consumers that have any row in the inbox, by name.
+    pub(crate) consumers: Vec<Receipt>,
+    /// This is true if the inbox has further consumers.
+    pub(crate) more: bool,
+    /// The time up to which the inbox was purged, if the event was written before that time.
+    pub(crate) cutoff: Option<String>,
+    /// The warning that row security may hide some of the inbox's rows.
+    pub(crate) hidden: Option<Finding>,
+}
+
+pub(crate) struct Receipt {
+    pub(crate) consumer: String,
+    /// The time at which the consumer has handled the event, or `None` if the inbox has no record of that.
+    pub(crate) handled_at: Option<String>,
+}
+
+/// Reads the receipts of the event that was written `age` ago. `inbox` is the inbox's database, if that is not the
+/// outbox's. Returns `None` if no such database is given, and the outbox's has no inbox.
+pub(crate) fn receipts(
+    outbox: &mut Outbox,
+    inbox: Option<&Database>,
+    event_id: &str,
+    age: Option<Duration>,
+) -> Result<Option<Receipts>> {
+    match inbox {
+        Some(database) => read(&mut SessionOpener::default().open(database)?, inbox, event_id, age),
+        None => outbox.with_session(|pooled| read(&mut pooled.session, None, event_id, age)),
+    }
+}
+
+fn read(
+    session: &mut DatabaseSession,
+    inbox: Option<&Database>,
+    event_id: &str,
+    age: Option<Duration>,
+) -> Result<Option<Receipts>> {
+    let access = Fields(read_inbox(session, inbox, |client| client.row(sql::inbox::ACCESS, values![]))?);
+    // In a database that the user has named, the query below fails with the remedy for a missing inbox.
+    if inbox.is_none() && !access.get::<bool>("has_inbox")? {
+        return Ok(None);
+    }
+    let mut receipts = Receipts::default();
+    if access.get("has_row_security")? {
+        receipts.hidden = read_inbox(session, inbox, hidden)?;
+        if let Some(error) = receipts.hidden.as_ref().and_then(Finding::to_error) {
+            return Err(error);
+        }
+    }
+
+    let cutoff = if access.get("has_cutoff")? { sql::inbox::CUTOFF } else { "null" };
+    let statement = render(&with_parts(sql::inbox::RECEIPTS), &[("cutoff", cutoff)]);
+    let parameters = values![event_id = event_id.to_owned(), consumers_max = CONSUMERS_MAX as i32 + 1];
+    let rows = read_inbox(session, inbox, move |client| client.rows(&statement, parameters))?;
+    receipts.more = rows.len() > CONSUMERS_MAX;
+    for row in rows.into_iter().take(CONSUMERS_MAX).map(Fields) {
+        receipts.consumers.push(Receipt { consumer: row.get("name")?, handled_at: row.get("handled_at")? });
+        // Ages are compared, because the two databases' clocks may differ.
+        if age > row.duration("cutoff_age")? {
+            receipts.cutoff = row.get("cutoff")?;
+        }
+    }
+    Ok(Some(receipts))
+}

@@ -1,0 +1,115 @@
+//! Says what has become of an event beyond its row: whether a relay is there to send it, and which consumers have
+//! handled it. This file does no I/O.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::audit::Receipts;
+use crate::cli::layout::{Line, Tone};
+use crate::config::TableName;
+use crate::diagnosis::peers;
+use crate::error::remedy::Remedy;
+use crate::event::last_error::was_cancelled;
+use crate::outbox::inspect::SeenRelay;
+use crate::outbox::operate::backlog::usual_wait_max;
+use crate::outbox::{Shown, Standing, Status};
+use crate::{shell, text};
+
+/// What the inbox says about a published event, or the reason why it could not be read.
+pub(super) type Inbox = Result<Receipts, String>;
+
+/// Returns the explanation of an event for which its standing alone would mislead.
+pub(super) fn explanation(
+    shown: &Shown,
+    relays: &[SeenRelay],
+    interval: Duration,
+    table: &TableName,
+) -> Option<Remedy> {
+    match shown.standing {
+        Standing::Due => {
+            let due_for = shown.due_for.filter(|time| *time > usual_wait_max(interval))?;
+            Some(overdue(shown, due_for, relays, table))
+        }
+        Standing::Finished(Status::Published) if shown.is_erased() => {
+            Some("finished: PUBLISHED, and its secret payload was erased afterwards".into())
+        }
+        Standing::Finished(status @ (Status::Skipped | Status::Expired))
+            if was_cancelled(shown.listed.last_error.as_deref()) =>
+        {
+            Some(format!("finished: {status}; the application has cancelled this event").into())
+        }
+        _ => None,
+    }
+}
+
+fn overdue(shown: &Shown, due_for: Duration, relays: &[SeenRelay], table: &TableName) -> Remedy {
+    let with_key = if shown.has_key() { ", including any wait for earlier events of its key" } else { "" };
+    let relay = if relays.iter().any(|relay| relay.works) {
+        "a relay is running, but has not sent it".into()
+    } else if relays.is_empty() {
+        format!("no relay is seen ({})", peers::UNSEEN)
+    } else {
+        "each relay that is seen stands by".into()
+    };
+    let words = format!("late: it has been due for {}{with_key}; {relay}", text::age(due_for));
+    Remedy::step(format!("{words}; to find the cause, run:"), shell::outboxd("status", table))
+}
+
+pub(super) fn consumer_lines(inbox: &Inbox, table: &TableName) -> Vec<Line> {
+    let Receipts { consumers, more, cutoff, hidden } = match inbox {
+        Ok(receipts) => receipts,
+        Err(why) => {
+            let line = Line::default().toned(Tone::Warning, "the consumers are not known:");
+            return vec![line.text(format_args!(" {why}")).after_gap()];
+        }
+    };
+    if consumers.is_empty() {
+        return vec![Line::new("the inbox has no record of any consumer").after_gap()];
+    }
+
+    let mut lines = vec![Line::heading("consumers in the inbox")];
+    let width = consumers.iter().map(|receipt| receipt.consumer.chars().count() + 1).max().unwrap_or(0);
+    for receipt in consumers {
+        let line = Line::new("  ").label(Tone::Plain, &receipt.consumer, width);
+        lines.push(match &receipt.handled_at {
+            Some(at) => line.toned(Tone::Good, "handled").text(format_args!(" at {at}")),
+            None => line.text("no record of this event"),
+        });
+    }
+    if *more {
+        lines.push(Line::new(format_args!("  and more; only the first {} are listed", consumers.len())));
+    }
+    if consumers.iter().all(|receipt| receipt.handled_at.is_some()) {
+        return lines;
+    }
+
+    if let Some(cutoff) = cutoff {
+        let older = format!(
+            "the event is older than the inbox's cutoff, {cutoff}, so a record may have been deleted"
+        );
+        lines.push(Line::new(older).after_gap());
+    }
+    lines.extend(hidden.iter().map(|hidden| Line::default().finding(hidden).after_gap()));
+    let advice = Remedy::step(
+        "if a consumer lacks an event that is meant for it, the message waits in its queue, or that queue was not \
+         bound for it or has lost it; to see the queues of alert_queues, run:",
+        shell::outboxd("status", table),
+    );
+    lines.push(Line::default().advice(&advice).after_gap());
+    lines
+}
+
+pub(super) fn inbox_json(inbox: &Inbox) -> Value {
+    let Receipts { consumers, more, cutoff, hidden } = match inbox {
+        Ok(receipts) => receipts,
+        Err(why) => return json!({ "error": why }),
+    };
+    let consumers = consumers.iter().map(|it| json!({ "name": it.consumer, "handled_at": it.handled_at }));
+    json!({
+        "consumers": Value::from_iter(consumers),
+        "more": more,
+        "cutoff": cutoff,
+        "warning": hidden.as_ref().map(ToString::to_string),
+    })
+}
