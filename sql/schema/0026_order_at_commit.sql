@@ -136,7 +136,12 @@ begin
                         returning pg_catalog.concat(id) into new_id;
                     end if;
                     if new_id is null or new_id <= last_id then
-                        raise exception 'a trigger of the table has kept the old id';
+                        set local search_path = pg_catalog, pg_temp;
+                        raise exception using message = case
+                            when (select seqcache > 1 or seqincrement < 0 from pg_sequence where seqrelid = ids)
+                                then 'the sequence of the ids has a cache, or counts down'
+                            else 'a trigger or a policy of the table has kept the old id'
+                        end;
                     end if;
                 end loop;
                 set local search_path = pg_catalog, pg_temp;
@@ -150,13 +155,17 @@ begin
             perform
             from (
                 select id, concat(ordering_key) collate "C" as key,
-                    (tableoid, ctid) in (select * from unnest(late_tables, late_places)) as is_own
+                    (tableoid, ctid) in (select * from unnest(late_tables, late_places)) as is_late,
+                    case
+                        when age(xmin) > age(own_xid::xid) then false
+                        else pg_xact_status((own_xid::text::bigint + age(own_xid::xid) - age(xmin))::text::xid8) = 'in progress'
+                    end as is_own
                 from {table}
                 where id between first_id and last_id and status <> 'PUBLISHED'
                 order by id
             ) as later
             group by key
-            having min(id) filter (where is_own) < max(id) filter (where not is_own);
+            having min(id) filter (where is_late) < max(id) filter (where not is_own);
             if not found then
                 obstacle := null;
             end if;
@@ -173,7 +182,7 @@ begin
     if obstacle is not null then
         raise serialization_failure using message = concat(
             'outboxd: another transaction has overtaken an event of this one, and the event cannot get a new id: ', obstacle,
-            '; run the transaction again, and let it change or lock its row before it appends'
+            '; run outboxd check, and let the transaction change or lock its row before it appends'
         );
     end if;
     perform set_config(done, drawn::text, true);

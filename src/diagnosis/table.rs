@@ -284,7 +284,8 @@ fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
             "{what} each status update by the relay; if it rejects an update, the event is {kept}sent again"
         );
         let remedy =
-            "if it never rejects such an update, ignore this warning; otherwise correct its definition";
+            "if it never rejects an update, not even the new id that an event with an ordering key may get \
+            at its commit, ignore this warning; otherwise correct its definition";
         Finding::warning("settle", text, remedy)
     });
     Ok(warnings.collect())

@@ -26,7 +26,7 @@ pub(super) const FINGERPRINTS: [&str; 13] = [
     "560f718f1d6949a2", // 0023_cancel
     "5827b6a5224a79de", // 0024_cancel
     "e9284d03edf09fa2", // 0025_append
-    "c25fb461070ac743", // 0026_order_at_commit
+    "de8eadb75b58136e", // 0026_order_at_commit
 ];
 
 /// An SQL function that `init` creates in the table's schema.

@@ -108,11 +108,14 @@ fn with_own_trigger(table: &str, body: &str) -> World {
 
 #[test]
 fn a_trigger_of_the_user_that_freezes_the_id_fails_only_a_commit_that_is_overtaken() {
-    let frozen = "if to_jsonb(new) - '{status,published_at}'::text[] <> to_jsonb(old) - '{status,published_at}'::text[]
+    let frozen = "if to_jsonb(new) - '{status,available_at,last_error}'::text[] <> to_jsonb(old) - '{status,available_at,last_error}'::text[]
         then raise exception 'frozen'; end if";
     let two = append("x", "other") + &append("b", "k");
     for table in ["", layout()] {
-        for (body, cause) in [(frozen, "frozen"), ("new.id := old.id", "has kept the old id")] {
+        for (body, cause) in [
+            (frozen, "frozen"),
+            ("if new.status = old.status then new.id := old.id; end if", "has kept the old id"),
+        ] {
             let mut world = with_own_trigger(table, body);
             for slow in [&append("b", "k"), &two] {
                 let said = conflict(&mut world, slow, &append("a", "k")).unwrap();
@@ -123,9 +126,23 @@ fn a_trigger_of_the_user_that_freezes_the_id_fails_only_a_commit_that_is_overtak
             let both = append("b", "k") + &append("c", "k");
             assert_eq!(conflict(&mut world, &both, "select outbox_append('t', '{}')"), None);
             assert_eq!(listed(&mut world, "event_id", "ordering_key = 'k'"), "b c");
+            let cancelled = both + "select outbox_cancel('c')";
+            assert_eq!(
+                conflict(&mut world, &cancelled, "select"),
+                None,
+                "no event overtakes its own transaction"
+            );
             assert_eq!(about_order(&world), "");
         }
     }
+}
+
+#[test]
+fn a_commit_that_a_cached_sequence_keeps_from_a_higher_id_names_that_cause() {
+    let mut world = shop("");
+    world.sql("alter table event_outbox alter id set cache 20");
+    let said = conflict(&mut world, &append("b", "k"), &append("a", "k")).unwrap();
+    assert!(said.contains("has a cache"), "{said}");
 }
 
 #[test]
