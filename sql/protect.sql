@@ -96,7 +96,7 @@ $do$;
 
 -- part: samples_payloads
 -- True if ANALYZE copies payloads of the table with the oid {column} into pg_stats, and `no_statistics` can end that. It cannot
--- if anything but a default or NOT NULL depends on the column, or if the table's row type is stored or inherited.
+-- if anything but a default or NOT NULL depends on the column, if another table stores the row type, or beside inheritance.
 exists (
     select
     from pg_attribute
@@ -157,9 +157,9 @@ end
 $do$;
 
 -- part: revoke_triggers
--- Yields the statement that takes TRIGGER and REFERENCES from all roles but the owner, on the table with the oid {column} and
--- on its partitions. Yields null if no such role has them. They let a role attach its own code to updates of the table, which
--- outboxd's functions run as the table's owner.
+-- Yields the statement that takes TRIGGER and REFERENCES from all roles but the owner, on the table with the oid `outbox` and
+-- on its partitions, as far as each `member` meets the condition {column}. Yields null if no such role has them. They let a role
+-- attach its own code to updates of the table, which outboxd's functions run as the table's owner.
 (
     select 'revoke trigger, references on ' || string_agg(distinct member.oid::regclass::text, ', ')
         || ' from ' || string_agg(distinct case grantee when 0 then 'public' else grantee::regrole::text end, ', ') || ' cascade'
@@ -168,15 +168,19 @@ $do$;
         select member.relacl union all select attacl from pg_attribute where attrelid = member.oid and not attisdropped
     ) as lists (acl)
     cross join aclexplode(acl)
-    where member.oid = any({partition_tree {column}})
+    where member.oid = any({partition_tree outbox}) and {column}
         and privilege_type in ('TRIGGER', 'REFERENCES')
-        and grantee not in (member.relowner, (select relowner from pg_class where oid = {column}))
+        and grantee not in (member.relowner, (select relowner from pg_class where oid = outbox))
 )
 
+-- part: revoke_own_triggers
+-- Works like `revoke_triggers`, but leaves out the tables on which this role cannot revoke, such as another role's partitions.
+{revoke_triggers pg_has_role(member.relowner, 'usage')}
+
 -- part: close_to_triggers
--- Runs the statement of `revoke_triggers`, and says so. This is PL/pgSQL for {after} in the statement `replace`.
+-- Runs the statement of `revoke_own_triggers`, and says so. This is PL/pgSQL for {after} in the statement `replace`.
 declare
-    revoking constant text := {revoke_triggers outbox};
+    revoking constant text := {revoke_own_triggers};
 begin
 if revoking is not null then
     execute revoking;

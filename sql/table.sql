@@ -167,10 +167,11 @@ select
             where indrelid = relation and indisunique and attname = 'id'
         ) as has_lost_key,
     {lacks_guard pg_class} as lacks_guard,
-    {samples_payloads relation::oid} as samples_payloads,
-    {revoke_triggers relation::oid} as revoke_triggers,
-    coalesce(pg_has_role(relowner, 'usage'), false) as is_owned
+    {samples_payloads outbox} as samples_payloads,
+    {revoke_triggers true} as revoke_triggers,
+    {revoke_own_triggers} as revoke_own_triggers
 from to_regclass($table) as relation
+cross join lateral (select relation::oid) as given (outbox)
 left join pg_class on pg_class.oid = relation
 left join pg_namespace on pg_namespace.oid = relnamespace
 

@@ -312,8 +312,8 @@ pub(super) struct Relation {
     pub(super) samples_payloads: bool,
     /// The statement that takes TRIGGER and REFERENCES from the roles other than the owner, if any has them.
     pub(super) revoke_triggers: Option<String>,
-    /// This is true if the session's role has the privileges of the table's owner.
-    pub(super) is_owned: bool,
+    /// That statement for only the tables whose owner's privileges the session's role has.
+    pub(super) revoke_own_triggers: Option<String>,
     unsupported: Option<String>,
 }
 
@@ -326,7 +326,7 @@ impl Relation {
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
         Ok(from_row!(row => Self {
             is_partitioned, has_autovacuum, rewrites_updates, has_lost_key, lacks_guard, samples_payloads,
-            revoke_triggers, is_owned, unsupported; table
+            revoke_triggers, revoke_own_triggers, unsupported; table
         }))
     }
 

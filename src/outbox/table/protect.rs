@@ -96,7 +96,10 @@ pub(super) fn findings(
             format!(
                 "a role that has TRIGGER or REFERENCES on table {table} can have its code run as the owner"
             ),
-            Remedy::step("as the table's owner, run:", Command::Sql(revoke.clone())),
+            Remedy::step(
+                "as the owner of these tables, or as a superuser, run:",
+                Command::Sql(revoke.clone()),
+            ),
         ));
     }
     Ok(findings)
@@ -104,7 +107,7 @@ pub(super) fn findings(
 
 /// Takes TRIGGER and REFERENCES from all roles but the owner, if this role may. Returns true if it has done so.
 pub(super) fn close_to_triggers(client: &mut Client, relation: &Relation) -> QueryResult<bool> {
-    let (Some(revoke), true) = (&relation.revoke_triggers, relation.is_owned) else { return Ok(false) };
+    let Some(revoke) = &relation.revoke_own_triggers else { return Ok(false) };
     client.batch_execute(revoke)?;
     log::warn!("init has run this, so that no role can have its code run as the table's owner: {revoke}");
     Ok(true)

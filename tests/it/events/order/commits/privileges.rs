@@ -82,6 +82,26 @@ fn a_role_with_all_privileges_cannot_attach_its_code_after_init_and_can_still_wr
 }
 
 #[test]
+fn init_leaves_the_privileges_on_a_partition_of_another_owner_to_check() {
+    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+    let owner = world.database.url.clone() + "?options=-crole%3Dpg_database_owner";
+    let database = world.database.name.clone();
+    world.sql(&format!(
+        "grant create on database {database} to pg_database_owner; set role pg_database_owner; {}; reset role",
+        layout()
+    ));
+    crate::world::init(&owner);
+    world.sql(
+        "create table outbox_history.later partition of outbox_history.event_outbox_published
+            for values from ('2030-01-01') to (maxvalue) with (autovacuum_enabled);
+        grant all on outbox_history.later to pg_monitor",
+    );
+    let again = crate::world::outboxd_on(&owner, &["init"]);
+    assert!(again.code == Some(0) && again.stdout.contains("complete already"), "{again:?}");
+    assert!(complaints(&world).contains("revoke trigger, references on outbox_history.later"));
+}
+
+#[test]
 fn init_says_that_it_takes_the_privilege_for_triggers_which_a_new_table_gets_by_default() {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     world.sql("alter default privileges grant all on tables to pg_monitor");
