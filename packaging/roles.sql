@@ -4,7 +4,7 @@
 --   psql URL -v table=event_outbox -f roles.sql
 --
 -- Write the table's name as in SQL, with its schema if necessary. The roles get no password, so give one to each that logs in.
--- Roles belong to the whole server, so a second database needs `-v prefix=staging_outbox`, which stands for `outbox` in their names.
+-- Roles belong to the whole server, so a second database needs `-v prefix=staging_outbox`, which replaces `outbox` in their names.
 -- A consumer's own database takes the prefix of its outbox. There the script grants only the privileges on the inbox.
 -- The script can be run again.
 -- Each run takes the privilege to cancel events from PUBLIC and from the visitors of a web API, such as `authenticated`.
@@ -80,20 +80,22 @@ begin
         );
     end if;
 
-    -- A login can use the privileges of its roles in every database of the server. Only an outbox grants the writer any.
+    -- A login can use the privileges of its roles in every database of the server. Only an outbox grants the purger any.
+    -- The writer would prove less, because an application's migrations grant it privileges in every database.
     select
         string_agg(distinct datname, ', ') filter (where datname <> current_database()) as other_databases,
         bool_and(datname <> current_database()) as only_elsewhere,
-        bool_and(datname <> current_database()) filter (where rolname = writer) as writes_only_elsewhere
+        bool_and(datname <> current_database()) filter (where rolname = purger) as outbox_is_elsewhere
     into used
     from pg_shdepend
     join pg_database on pg_database.oid = dbid
     join pg_roles on pg_roles.oid = refobjid
     where rolname = any(everybody) and deptype in ('a', 'o'); -- The role has a privilege on an object, or owns it.
-    if outbox is not null and used.writes_only_elsewhere then
+    if outbox is not null and used.outbox_is_elsewhere then
         raise duplicate_object using
             message = format('the roles %s_* belong to another outbox, and have privileges in database %s', prefix, used.other_databases),
-            hint = 'Give this outbox roles of its own, with another prefix, such as -v prefix=staging_outbox.';
+            hint = 'Give this outbox roles of its own, with another prefix, such as -v prefix=staging_outbox. '
+                'If it is that outbox in a new database, or must share its roles, see the special cases in docs/privileges.md.';
     end if;
     if used.only_elsewhere and not current_setting('outboxd.roles_has_prefix')::boolean then
         raise duplicate_object using
@@ -263,7 +265,7 @@ begin
 
         -- Under row security, a role needs a policy too.
         with policy as (
-            select *, is_open and polname ^@ 'outboxd_roles_' as is_scripts
+            select *, polname ^@ 'outboxd_roles_' and (is_open or pg_get_expr(polqual, polrelid) ~ 'pg_policy') as is_scripts
             from pg_policy
             cross join lateral (
                 select polpermissive and polwithcheck is null and pg_get_expr(polqual, polrelid) is not distinct from 'true' as is_open
@@ -272,7 +274,10 @@ begin
         )
         select
             -- A policy that `outboxd check` has advised is no more the user's than the script's are.
-            exists (select from policy where not (is_open and polname ^@ 'outboxd')) as has_users,
+            exists (select from policy where polpermissive and not is_scripts and not (is_open and polname ^@ 'outboxd')) as has_users,
+            -- A restrictive policy for PUBLIC hides rows from the roles that work on all events, whatever else admits them.
+            need.role not in (writer, consumer) and not (select rolbypassrls from pg_roles where rolname = need.role)
+                and exists (select from policy where not polpermissive and polcmd <> 'a' and 0 = any(polroles)) as restrict_role,
             exists (select from policy where is_scripts and polname = need.policy) as has_scripts,
             case
                 when (select rolbypassrls from pg_roles where rolname = need.role) then true
@@ -296,15 +301,27 @@ begin
         into policies;
 
         -- Policies add up, so one that allows all rows would undo the user's. It stays until the role can do without it.
-        if not policies.has_users then
+        if policies.restrict_role then
+            shut_out := shut_out || format('%s on %s (let your restrictive policy name its roles)', need.role, need.relation);
+        elsif not policies.has_users then
             continue when policies.has_scripts;
-            execute format('create policy %I on %s to %I using (true)', need.policy, need.relation, need.role);
+            -- Tenants are members of two of the roles. Those policies stop admitting a tenant once it has one of the user's,
+            -- so that the user's takes effect before this script runs again.
+            execute format('create policy %I on %s to %I using (%s)', need.policy, need.relation, need.role, case
+                when need.role not in (writer, consumer) then 'true'
+                else format($sql$not exists (
+                    select
+                    from pg_catalog.pg_policy, unnest(polroles) as named
+                    where polrelid = %L::regclass and polpermissive and polcmd in ('*', 'a') and not polname ^@ 'outboxd'
+                        and (named = 0 or pg_has_role(named, 'usage'))
+                )$sql$, need.relation)
+            end);
             raise info 'created policy % on %, which allows all rows', need.policy, need.relation;
         elsif not policies.admit_role then
             shut_out := shut_out || format('%s on %s', need.role, need.relation);
         elsif policies.has_scripts then
             execute format('drop policy %I on %s', need.policy, need.relation);
-            raise info 'dropped policy % on %, because the table has policies of your own now', need.policy, need.relation;
+            raise info 'dropped policy % on %, so each member of % needs a policy of yours now', need.policy, need.relation, need.role;
         end if;
     end loop;
 
@@ -332,7 +349,7 @@ begin
         raise insufficient_privilege using
             message = 'your row security policies do not admit ' || current_setting('outboxd.roles_shut_out'),
             detail = 'The privileges are granted. The script writes no policy beside yours, because it could undo them.',
-            hint = 'Run "create policy NAME on TABLE to ROLE using (CONDITION)" for each, and then this script again. '
+            hint = 'As the tables'' owner, run "create policy NAME on TABLE to ROLE using (CONDITION)" for each. Then run this script again. '
                 'The condition true allows all rows, also to every member of the role. For a role that you do not use, write false.';
     end if;
 end

@@ -191,6 +191,8 @@ fn the_manuals_statements_separate_or_share_the_roles_of_two_databases() {
     let server = server();
     let [production, staging] = [(); 2].map(|()| database(&server, &[OUTBOX, INBOX]));
     succeeds(&production, "postgres", &[]);
+    sql(&staging, "grant select on event_outbox to outbox_writer");
+    fails(&staging, "postgres", &["prefix=outbox"]);
     let sharing = PAGE.split('`').find(|code| code.starts_with("grant usage on schema")).unwrap();
     sql(&staging, sharing);
     succeeds(&staging, "postgres", &["prefix=outbox"]);
@@ -324,6 +326,8 @@ fn a_policy_for_tenants_replaces_the_scripts_and_the_relay_goes_on_meanwhile() {
                 "create policy own on event_outbox to {tenants} using (headers ->> 'tenant' = current_user)"
             ),
         );
+        assert_eq!(north_appends(&app), [true, false], "the policy must not wait for the script's next run");
+        assert_eq!(can(&app, "outbox_writer", APPEND), tenants == "north");
 
         let error = fails(&app, runner, &[]);
         let (_, roles) = error.split_once("do not admit").unwrap();
@@ -337,6 +341,25 @@ fn a_policy_for_tenants_replaces_the_scripts_and_the_relay_goes_on_meanwhile() {
         assert_eq!(north_appends(&app), [true, false]);
         assert_outbox_works(&app, "outbox");
     }
+}
+
+#[test]
+fn a_restrictive_policy_shuts_the_relay_out_only_if_it_is_for_everybody() {
+    let server = server();
+    let app = database(&server, &[OUTBOX]);
+    sql(
+        &app,
+        &format!(
+            "{APPEND}; create role north; alter table event_outbox enable row level security;
+            create policy own on event_outbox as restrictive using (headers ->> 'tenant' = current_user)"
+        ),
+    );
+    assert!(fails(&app, "postgres", &[]).contains("outbox_purger on event_outbox (let your restrictive"));
+
+    sql(&app, "alter policy own on event_outbox to north; grant outbox_writer to north");
+    succeeds(&app, "postgres", &[]);
+    assert_eq!(north_appends(&app), [true, false]);
+    assert_outbox_works(&app, "outbox");
 }
 
 #[test]
