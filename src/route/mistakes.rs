@@ -114,7 +114,7 @@ fn in_routing_key(route: &Route) -> Option<Mistake> {
     let remedy = if holds_variable(key) {
         NOT_EXPANDED
     } else if !is_ignored && key.split('.').any(|word| matches!(word, "*" | "#" | "%" | ">")) {
-        "a routing key has no wildcards, which belong into a queue's binding"
+        "wildcards work only in a queue's binding"
     } else {
         return None;
     };

@@ -45,6 +45,8 @@ fn change(world: &mut World, event_id: &str, assignments: &str) {
 /// Writes the printed reminder for a customer, and a finished event of each status.
 fn write_needless_events(world: &mut World, customer: u32) {
     world.sql(&manual::block(PAGE, "sql").replace(": 3", &format!(": {customer}")));
+    // Some applications write an empty text where they have no error.
+    world.sql(&format!("update event_outbox set last_error = '' where headers ->> 'customer' = '{customer}' and event_type = 'order.reminder'"));
     for status in ["PUBLISHED", "EXPIRED", "SKIPPED"] {
         let event_id = format!("{customer}-{status}");
         let published_at = if status == "PUBLISHED" { "now()" } else { "null" };

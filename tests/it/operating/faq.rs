@@ -252,7 +252,7 @@ mod slow {
             transaction.commit().unwrap();
             assert_eq!(world.count("WAITING"), 1000);
             let expected =
-                Vec::from_iter((1..=1000).map(|id| format!(r#"{{"id": {id}, "status": "open"}}"#)));
+                Vec::from_iter((1..=1000).map(|id| format!(r#"{{"order": {id}, "status": "open"}}"#)));
             assert_eq!(texts(world, "select payload from event_outbox order by id"), expected);
         });
     }
