@@ -38,6 +38,9 @@ pub(crate) fn take_pictures(binary: &Path) {
         ("AMQP_URL", servers.amqp_url()),
         ("OUTBOXD_EXCHANGE", "orders"),
         ("OUTBOXD_MIN_AGE", "0s"),
+        ("OUTBOXD_ALERT_QUEUES", "billing"),
+        // Nobody consumes the queue here, which is not the picture's subject.
+        ("OUTBOXD_ALERT_IGNORE", "no_consumer"),
     ];
     assert_eq!(Proc::run(binary, &["init"], &environment, DEADLINE).code, Some(0));
 

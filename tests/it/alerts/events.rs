@@ -150,18 +150,26 @@ fn the_events_of_a_key_are_late_only_some_time_after_the_key_was_released() {
 }
 
 #[test]
-fn five_expired_events_raise_an_alert_for_an_hour_whatever_their_share() {
+fn one_expired_event_raises_an_alert_for_an_hour_however_many_rows_are_newer() {
     let mut world = World::new();
-    write(&mut world, 200, "status, published_at", "'PUBLISHED', now()");
-    write(&mut world, 4, "expired_at", "'2000-01-01'");
-    world.once(&[], 0);
-    assert_quiet(&world, &[]);
-
     write(&mut world, 1, "expired_at", "'2000-01-01'");
+    write(&mut world, 10_000, "status, published_at", "'PUBLISHED', now()");
     world.once(&[], 0);
     let alert = assert_alerts(&world, &[], 75, &["expired"]);
-    assert!(alert.starts_with("5 events have expired"), "{alert}");
+    assert!(alert.starts_with("1 event has expired"), "{alert}");
     assert_alerts(&world, &["--retention", "0s"], 75, &["expired"]);
+    let_pass(&mut world, "61 minutes");
+    world.sql("select outbox_cancel(event_id) from event_outbox where status = 'EXPIRED'");
+    assert_quiet(&world, &[]);
+}
+
+#[test]
+fn without_its_index_the_alert_finds_an_expired_event_among_the_newest_rows() {
+    let mut world = World::new();
+    world.sql("drop index event_outbox_expired");
+    assert!(world.outboxd(&["check"]).stdout.contains("can overlook expired events"));
+    write(&mut world, 1, "status, available_at", "'EXPIRED', now()");
+    assert_alerts(&world, &[], 75, &["expired"]);
     let_pass(&mut world, "61 minutes");
     assert_quiet(&world, &[]);
 }

@@ -53,11 +53,10 @@ fn no_regular_look_locks_the_published_partitions_of_the_manual() {
 }
 
 #[test]
-fn check_and_a_full_status_still_report_the_expired_events_of_a_partitioned_table() {
+fn alerts_check_and_a_full_status_report_the_expired_events_of_a_partitioned_table() {
     let mut world = world_of(layout());
     write(&mut world, 5, "status, available_at", "'EXPIRED', now()");
-    assert_quiet(&world, &[]);
-    for command in ["check", "status"] {
+    for command in ["alerts", "check", "status"] {
         assert!(world.outboxd(&[command]).stdout.contains("5 events have expired"), "{command}");
     }
 }

@@ -46,7 +46,7 @@ const NOT_RAISED_HERE: [(&[&str], &str); 4] = [
     (&["database", "broker"], "each view has its own line for each server"),
     (&["source"], "each view lists a source's problems with that source"),
     (&["other_broker", "stand_by", "other_routes"], "the page and check compare the relays in their own way"),
-    (&["queue", "no_consumer", "queue_length"], "status and the page look at no queue"),
+    (&["queue", "no_consumer", "queue_length"], "the page looks at no queue"),
 ];
 
 /// Returns a world with many problems. Its commands log in as a role that row security restricts.

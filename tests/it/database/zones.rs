@@ -64,7 +64,10 @@ fn without_time_zone_every_command_refuses_a_table_whose_deadlines_have_no_zone(
         let output = world.outboxd(&Vec::from_iter(command.split(' ')));
         assert_eq!(output.code, Some(78), "{command}: {output:?}");
         let told = output.stdout + &output.stderr;
-        assert!(told.contains("write time_zone = \"America/Caracas\""), "{command}: {told}");
+        assert!(
+            told.contains("zone is America/Caracas") && !told.contains("time_zone = "),
+            "{command}: {told}"
+        );
     }
     world.start(&[]).wait_for_line("set time_zone", DEADLINE);
     let printed = world.outboxd(&["init", "--print"]).stdout;

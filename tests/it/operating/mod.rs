@@ -8,6 +8,7 @@ mod empty_values;
 mod erasure;
 mod faq;
 mod filters;
+mod following;
 mod groups;
 mod lag;
 mod library;

@@ -120,3 +120,24 @@ mod slow {
         }
     }
 }
+
+/// The listener's client reads nothing, so the session stays in the transaction in which it sends notifications.
+#[test]
+fn the_idle_time_of_a_listener_is_not_the_age_of_its_snapshot() {
+    let mut world = World::new();
+    let [mut listener, mut old] = [(); 2].map(|()| world.database.connect());
+    let pid =
+        |client: &mut Client| client.query_one("select pg_backend_pid()", &[]).unwrap().get::<_, i32>(0);
+    let pids = [pid(&mut listener), pid(&mut old)];
+    listener.batch_execute("listen jobs").unwrap();
+    old.batch_execute("begin isolation level repeatable read; select").unwrap();
+    let is_held = "select from pg_stat_activity where pid = $1 and backend_xmin is not null and wait_event = 'ClientWrite'";
+    wait_until("the listener holds a snapshot", DEADLINE, || {
+        world.sql("select pg_notify('jobs', n || repeat('x', 7000)) from generate_series(1, 500) as n");
+        world.client.query(is_held, &[&pids[0]]).unwrap().pop()
+    });
+
+    let mut outbox = outboxd::Outbox::with(&world.settings());
+    let holders = outbox.old_snapshots(std::time::Duration::ZERO, u64::MAX).unwrap();
+    assert_eq!(pids.map(|pid| holders.iter().any(|holder| holder.name == pid.to_string())), [false, true]);
+}
