@@ -159,6 +159,14 @@ impl RouteTable {
             ["event_type", "ordering_key", "event_id"].iter().any(|name| route.routing_key.uses(name));
         (route.exchange.is_empty() && !varies && route.overrides(event) == Overrides::NONE).then_some(route)
     }
+
+    /// Returns whether the routes give the events of every type the destination of `route`.
+    pub(crate) fn sends_all_as(&self, route: &Route) -> bool {
+        let is_alike =
+            |other: &Route| other.exchange == route.exchange && other.routing_key == route.routing_key;
+        self.routes.iter().all(is_alike)
+            && self.routes.iter().any(|other| other.event_type.to_string() == "*")
+    }
 }
 
 impl Route {

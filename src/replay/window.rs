@@ -123,7 +123,8 @@ fn is_for_another_queue(event: &Event, replay: &Replay, config: &Settings) -> bo
     let is_named = replay.rows.is_some()
         || !replay.filter.events.is_empty()
         || replay.filter.event_types.iter().any(names_type);
-    !is_named && route.routing_key.as_str() != replay.queue
+    // If all events go to one queue, no other queue can have lost any, so a replay to another one is meant.
+    !is_named && route.routing_key.as_str() != replay.queue && !config.routing.sends_all_as(route)
 }
 
 /// Builds the event's message as a relay would, but addressed only to the replay's queue. If the event cannot be sent,

@@ -110,7 +110,7 @@ fn audit_finds_an_event_whose_ordering_key_occurs_in_a_fixed_routing_key() {
     for (routing_key, lost, undecided) in [("refunds.v2", &[2, 3][..], 0), ("refunds.{ordering_key}", &[], 2)]
     {
         shop.world.configure(&format!(
-            "[[route]]\nevent_type = 'order.refunded'\nexchange = ''\nrouting_key = '{routing_key}'"
+            "[[route]]\nevent_type = 'order.refunded'\nexchange = 'refunds'\nrouting_key = '{routing_key}'"
         ));
         finds_beside(&shop, "--type 'order.*'", lost, undecided);
     }
