@@ -160,7 +160,7 @@ fn show(row: i64, table: &TableName) -> ShellCommand {
 fn due(wait: Wait, table: &TableName) -> Finding {
     let text = format!("the oldest due event has been due for {}", text::age(wait.time));
     let remedy = Remedy::step(
-        "is a relay running? If so, a route's exchange may be missing; see:",
+        "is a relay running? If not, start one. If so, a route's exchange may be missing; see:",
         shell::outboxd("check", table),
     )
     .then_step(format!("if no exchange is missing, {OTHER_CAUSES}; see:"), show(wait.row, table));

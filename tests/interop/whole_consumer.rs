@@ -132,7 +132,8 @@ fn the_consumer_skips_an_event_that_always_fails_once_its_id_is_in_the_inbox() {
 
     let event_id = billing.world.row(2).event_id;
     let printed = code_blocks("If a message always fails")[0];
-    billing.world.sql(&printed.replace("01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W", &event_id));
+    let give_up = printed.replace("01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W", &event_id);
+    billing.world.sql(&format!("set role outbox_consumer; {give_up} reset role"));
     expected.remove(1);
     let _consumer = billing.start();
     billing.assert_entries_become(&expected);

@@ -92,8 +92,9 @@ pub(super) fn consumer_lines(inbox: &Inbox, table: &TableName) -> Vec<Line> {
     }
     lines.extend(hidden.iter().map(|hidden| Line::default().finding(hidden).after_gap()));
     let advice = Remedy::step(
-        "if a consumer lacks an event that is meant for it, the message waits in its queue, or that queue was not \
-         bound for it or has lost it; to see the queues of alert_queues, run:",
+        "a consumer without a record may still have the message in its queue, unacknowledged, or in its \
+         dead-letter queue. Otherwise its queue was not bound for this event, or has lost it. To see the \
+         queues that the setting alert_queues lists, run:",
         shell::outboxd("status", table),
     );
     lines.push(Line::default().advice(&advice).after_gap());
