@@ -55,7 +55,8 @@ declare
         join pg_attribute on attrelid = pg_class.oid and not attisdropped
         cross join aclexplode(nullif(relacl || attacl, '{}'))
         where pg_class.oid in (select outbox union select relid from pg_partition_tree(outbox))
-            and privilege_type in ('TRIGGER', 'REFERENCES') and grantee <> relowner;
+            and privilege_type in ('TRIGGER', 'REFERENCES') and pg_has_role(relowner, 'usage')
+            and grantee not in (relowner, (select relowner from pg_class as root where root.oid = outbox));
     -- PostgreSQL only warns of a grant or a revoke that it does not make. So each is tested, and noted here if it has failed.
     failed text[];
     shut_out text[];
@@ -275,9 +276,15 @@ begin
         select
             -- A policy that `outboxd check` has advised is no more the user's than the script's are.
             exists (select from policy where polpermissive and not is_scripts and not (is_open and polname ^@ 'outboxd')) as has_users,
-            -- A restrictive policy for PUBLIC hides rows from the roles that work on all events, whatever else admits them.
+            -- A restrictive policy can hide rows from the roles that work on all events, whatever else admits them.
             need.role not in (writer, consumer) and not (select rolbypassrls from pg_roles where rolname = need.role)
-                and exists (select from policy where not polpermissive and polcmd <> 'a' and 0 = any(polroles)) as restrict_role,
+                and exists (
+                    select
+                    from policy, unnest(polroles) as named
+                    where not polpermissive and pg_get_expr(polqual, polrelid) <> 'true'
+                        and (polcmd <> 'd' or 'delete' = any(need.commands))
+                        and (named = 0 or pg_has_role(need.role, named, 'usage'))
+                ) as restrict_role,
             exists (select from policy where is_scripts and polname = need.policy) as has_scripts,
             case
                 when (select rolbypassrls from pg_roles where rolname = need.role) then true
@@ -302,20 +309,23 @@ begin
 
         -- Policies add up, so one that allows all rows would undo the user's. It stays until the role can do without it.
         if policies.restrict_role then
-            shut_out := shut_out || format('%s on %s (let your restrictive policy name its roles)', need.role, need.relation);
+            shut_out := shut_out || format('%s on %s (let your restrictive policy name only other roles)', need.role, need.relation);
         elsif not policies.has_users then
             continue when policies.has_scripts;
-            -- Tenants are members of two of the roles. Those policies stop admitting a tenant once it has one of the user's,
-            -- so that the user's takes effect before this script runs again.
-            execute format('create policy %I on %s to %I using (%s)', need.policy, need.relation, need.role, case
-                when need.role not in (writer, consumer) then 'true'
-                else format($sql$not exists (
-                    select
-                    from pg_catalog.pg_policy, unnest(polroles) as named
-                    where polrelid = %L::regclass and polpermissive and polcmd in ('*', 'a') and not polname ^@ 'outboxd'
-                        and (named = 0 or pg_has_role(named, 'usage'))
-                )$sql$, need.relation)
-            end);
+            -- Tenants are members of two of the roles. Such a policy shows a tenant no rows once any policy of the user's applies
+            -- to it, and takes none once one applies to its inserts. So the user's takes effect before this script runs again.
+            execute format('create policy %I on %s to %I ', need.policy, need.relation, need.role) || case
+                when need.role not in (writer, consumer) then 'using (true)'
+                else format(
+                    $sql$using (not exists (%1$s)) with check (not exists (%1$s and polcmd in ('*', 'a')))$sql$,
+                    format($sql$
+                        select
+                        from pg_catalog.pg_policy, unnest(polroles) as named
+                        where polrelid = %L::regclass and polpermissive and (named = 0 or pg_has_role(named, 'usage'))
+                            and polname !~ '^outboxd($|_(roles|select|update|delete|check)_)' -- These are ours, or advised by us.
+                    $sql$, need.relation)
+                )
+            end;
             raise info 'created policy % on %, which allows all rows', need.policy, need.relation;
         elsif not policies.admit_role then
             shut_out := shut_out || format('%s on %s', need.role, need.relation);

@@ -16,6 +16,8 @@ with policy as (
         polpermissive,
         case
             when tree::text !~ '[{]VAR '
+                -- The policies of the roles' script read only the catalog.
+                or starts_with(polname, 'outboxd_roles_')
                 or (
                     tree::text !~ '[{](?!(VAR|CONST|BOOLEXPR|OPEXPR|FUNCEXPR|RELABELTYPE|COERCEVIAIO|SQLVALUEFUNCTION) )'
                     and not exists (

@@ -344,7 +344,40 @@ fn a_policy_for_tenants_replaces_the_scripts_and_the_relay_goes_on_meanwhile() {
 }
 
 #[test]
-fn a_restrictive_policy_shuts_the_relay_out_only_if_it_is_for_everybody() {
+fn a_tenants_policy_for_reading_takes_effect_before_the_script_runs_again() {
+    let server = server();
+    let app = database(&server, &[OUTBOX]);
+    sql(&app, &format!("{APPEND}; alter table event_outbox enable row level security"));
+    succeeds(&app, "postgres", &[]);
+    sql(&app, "create role north in role outbox_writer; grant select on event_outbox to north");
+    assert!(can(&app, "north", READ));
+    sql(
+        &app,
+        "create policy outboxd_own on event_outbox for select to north using (event_type = current_user)",
+    );
+    assert!(!can(&app, "north", READ));
+    assert!(can(&app, "north", APPEND));
+}
+
+#[test]
+fn the_scripts_policy_for_the_consumer_causes_no_warning_in_an_audit() {
+    let server = server();
+    let app = database(&server, &[OUTBOX, INBOX]);
+    sql(&app, &format!("{RECORD}; alter table event_inbox enable row level security"));
+    succeeds(&app, "postgres", &[]);
+    let inbox = app.url_as("outbox_consumer");
+    let audit = outboxd_on(
+        &app.url,
+        &["audit", "--consumer", "billing", "--type", "t", "--since", "1d", "--inbox-url", &inbox],
+    );
+    assert!(
+        audit.stdout.contains("0 missing") && !format!("{audit:?}").contains("row security"),
+        "{audit:?}"
+    );
+}
+
+#[test]
+fn a_restrictive_policy_shuts_the_relay_out_only_if_it_applies_to_the_relay() {
     let server = server();
     let app = database(&server, &[OUTBOX]);
     sql(
@@ -356,7 +389,11 @@ fn a_restrictive_policy_shuts_the_relay_out_only_if_it_is_for_everybody() {
     );
     assert!(fails(&app, "postgres", &[]).contains("outbox_purger on event_outbox (let your restrictive"));
 
+    sql(&app, "alter policy own on event_outbox to north, outbox_purger");
+    assert!(fails(&app, "postgres", &[]).contains("outbox_relay on event_outbox (let your restrictive"));
+
     sql(&app, "alter policy own on event_outbox to north; grant outbox_writer to north");
+    sql(&app, "create policy writes on event_outbox as restrictive with check (event_type <> '')");
     succeeds(&app, "postgres", &[]);
     assert_eq!(north_appends(&app), [true, false]);
     assert_outbox_works(&app, "outbox");
