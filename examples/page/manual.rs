@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use amiquip::{Connection, ConsumerOptions};
 use postgres::{Client, NoTls};
 
 use crate::harness::{ExchangeType, PostgresOptions, Proc, RabbitOptions, Servers, wait_until};
@@ -39,8 +40,6 @@ pub(crate) fn take_pictures(binary: &Path) {
         ("OUTBOXD_EXCHANGE", "orders"),
         ("OUTBOXD_MIN_AGE", "0s"),
         ("OUTBOXD_ALERT_QUEUES", "billing"),
-        // Nobody consumes the queue here, which is not the picture's subject.
-        ("OUTBOXD_ALERT_IGNORE", "no_consumer"),
     ];
     assert_eq!(Proc::run(binary, &["init"], &environment, DEADLINE).code, Some(0));
 
@@ -49,6 +48,10 @@ pub(crate) fn take_pictures(binary: &Path) {
     broker.declare_queue("billing", &[]);
     broker.bind("billing", "orders", "order.created");
     broker.bind("billing", "orders", "order.paid");
+    let mut consumer = Connection::insecure_open(servers.amqp_url()).expect("the broker runs");
+    let channel = consumer.open_channel(None).expect("the broker runs");
+    let options = ConsumerOptions { no_ack: true, ..ConsumerOptions::default() };
+    let _billing = channel.basic_consume("billing", options).expect("the queue is there");
     connect("app").batch_execute(EVENTS).expect("the table is there");
 
     let arguments = ["run", "--metrics-addr", "127.0.0.1:0", "--interval", "1s", "--backoff-base", "1s"];
