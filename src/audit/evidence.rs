@@ -30,7 +30,8 @@ pub(super) struct Publication {
     pub(super) is_routed_by_type: bool,
     /// Whether the event's row names its exchange.
     pub(super) has_own_exchange: bool,
-    /// Whether the event's route names one queue, which is then the routing key of `destination`.
+    /// Whether the event's route names one queue, as `RouteTable::only_queue` judges it. The queue is then the
+    /// routing key of `destination`.
     pub(super) goes_to_one_queue: bool,
     pub(super) created: f64,
     /// When the event was last due. A back-off or a retry overwrites the time for which it was scheduled.
@@ -137,6 +138,11 @@ impl Evidence {
     /// outbox.
     pub(super) fn handled_types(&self) -> Option<BTreeSet<String>> {
         self.first.is_some().then(|| self.first_of.keys().map(|group| group.event_type.clone()).collect())
+    }
+
+    /// Returns whether any event that the consumer has handled is still in the outbox.
+    pub(super) fn has_handled_any(&self) -> bool {
+        self.first.is_some()
     }
 
     pub(super) fn is_selected(&self, event: &Publication) -> bool {

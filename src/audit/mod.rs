@@ -22,7 +22,7 @@ use crate::outbox::operate::published::{self, Span, id_range};
 use crate::outbox::operate::query::{Fields, Query, read_rows};
 use crate::outbox::sql::{self, seconds, values};
 use crate::outbox::table::row_security;
-use crate::route::RouteTable;
+use crate::route::{Pattern, RouteTable};
 use evidence::{DESTINATIONS_MAX, Evidence, KEPT_SECONDS, Publication};
 use overtaken::Gaps;
 use reader::{InboxReader, report_hidden};
@@ -220,6 +220,10 @@ impl Audited {
             self.count_unreadable(event.id);
         } else if evidence.is_for_another_queue(event) {
             self.other += 1;
+            // A consumer that has lost all its events for longer than the outbox keeps them shows no queue either.
+            if !evidence.has_handled_any() {
+                self.count_if_guessed(event, evidence, grace_began);
+            }
         } else if !evidence.is_routed_here(event) {
             self.other += 1;
             self.count_if_guessed(event, evidence, grace_began);
@@ -301,7 +305,10 @@ fn run(
     let mut gaps = Gaps::default();
     loop {
         let page = outbox.together(|outbox| match cursor.next(outbox)? {
-            Some(ids) => publications(outbox, &ids, |row| audited.count_unreadable(row)).map(Some),
+            Some(ids) => {
+                publications(outbox, &ids, &audit.filter.event_types, |row| audited.count_unreadable(row))
+                    .map(Some)
+            }
             None => Ok(None),
         });
         let Some(mut rows) = page? else {
@@ -400,7 +407,7 @@ fn each_handled(
         let references: Vec<_> = page.keys().cloned().map(Reference::Event).collect();
         let rows = outbox.together(|outbox| {
             let ids = rows_of(outbox, &references)?.concat();
-            publications(outbox, &ids, drop)
+            publications(outbox, &ids, &[], drop)
         });
         for row in rows? {
             if let Some(received) = page.get(&row.event.event_id) {
@@ -417,10 +424,12 @@ struct PublishedRow {
     publication: Publication,
 }
 
-/// Reads the outbox rows with these ids. A row with a damaged value is left out, and its id is given to `unreadable`.
+/// Reads the outbox rows with these ids, for an audit of these `types`. A row with a damaged value is left out, and its
+/// id is given to `unreadable`.
 fn publications(
     outbox: &mut Outbox,
     ids: &[i64],
+    types: &[Pattern],
     mut unreadable: impl FnMut(i64),
 ) -> Result<Vec<PublishedRow>> {
     let config = outbox.config.clone();
@@ -429,10 +438,10 @@ fn publications(
         unreadable(row);
         Ok(None)
     };
-    read_rows(outbox, ids, query, |row| read(row, &config.routing), count)
+    read_rows(outbox, ids, query, |row| read(row, &config.routing, types), count)
 }
 
-fn read(row: &Fields, routing: &RouteTable) -> Result<PublishedRow> {
+fn read(row: &Fields, routing: &RouteTable, types: &[Pattern]) -> Result<PublishedRow> {
     let id = row.get("id")?;
     let published: Option<f64> = row.get("published")?;
     let event_id = row.get::<Option<Vec<u8>>>("event_id")?.and_then(|bytes| String::from_utf8(bytes).ok());
@@ -455,7 +464,7 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<PublishedRow> {
     let route = routing.route(&event_type);
     let destination = route.address(&event).unwrap_or_default();
     let overrides = route.overrides(&event);
-    let goes_to_one_queue = routing.route_to_one_queue(&event).is_some();
+    let goes_to_one_queue = routing.only_queue(&event, types).is_some();
     let has_own_exchange = overrides.exchange.is_some();
     let is_routed_by_type = overrides == Overrides::NONE
         && (event.ordering_key.is_none() || !route.routing_key.uses("ordering_key"));

@@ -17,7 +17,7 @@ use crate::event::Row;
 use crate::event::last_error::{BlankColumn, may_be_duplicate};
 use crate::event::{Event, Payload};
 use crate::route;
-use crate::route::{Declare, Route, RouteTable};
+use crate::route::{Declare, Pattern, Route, RouteTable};
 
 pub(crate) use headers::{FRAME_MAX, HEADERS_TEXT_MAX, check_frame, headers_size};
 pub(crate) use limits::{EXCHANGE_MAX, SHORT_STRING_MAX, expiration_ms};
@@ -151,21 +151,22 @@ impl Overrides<'_> {
 }
 
 impl RouteTable {
-    /// Returns the event's route if that sends each of its events straight to one queue, whose name is the route's
-    /// routing key. No other queue can have got such an event.
-    pub(crate) fn route_to_one_queue(&self, event: &Event) -> Option<&Route> {
+    /// Returns the queue to which the event's route sends all its events straight, so that no other queue can have got
+    /// the event. Returns `None` if an operator who has selected these `types` must mean the event all the same: one of
+    /// them is the event's type or its route's pattern, or all events of the outbox go to that queue.
+    pub(crate) fn only_queue(&self, event: &Event, types: &[Pattern]) -> Option<&str> {
         let route = self.routes.iter().find(|route| route.event_type.matches(&event.event_type))?;
         let varies =
             ["event_type", "ordering_key", "event_id"].iter().any(|name| route.routing_key.uses(name));
-        (route.exchange.is_empty() && !varies && route.overrides(event) == Overrides::NONE).then_some(route)
-    }
+        if !route.exchange.is_empty() || varies || route.overrides(event) != Overrides::NONE {
+            return None;
+        }
 
-    /// Returns whether the routes give the events of every type the destination of `route`.
-    pub(crate) fn sends_all_as(&self, route: &Route) -> bool {
-        let is_alike =
-            |other: &Route| other.exchange == route.exchange && other.routing_key == route.routing_key;
-        self.routes.iter().all(is_alike)
-            && self.routes.iter().any(|other| other.event_type.to_string() == "*")
+        let names_it = |given: &Pattern| *given == route.event_type || given.to_string() == event.event_type;
+        let is_alike = |other: &Route| other.exchange.is_empty() && other.routing_key == route.routing_key;
+        let takes_all = self.routes.iter().all(is_alike)
+            && self.routes.iter().any(|other| other.event_type.to_string() == "*");
+        (!types.iter().any(names_it) && !takes_all).then(|| route.routing_key.as_str())
     }
 }
 

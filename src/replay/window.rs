@@ -13,7 +13,6 @@ use crate::event::{Event, real_key};
 use crate::message::properties::ORIGIN;
 use crate::message::secret::{SECRET, has_mark};
 use crate::message::{Address, ERASED, FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
-use crate::route::Pattern;
 
 /// An event is fetched again unless it is sent within this time, because it may have been erased or deleted since.
 const FETCHED_MAX: Duration = Duration::from_secs(2);
@@ -118,13 +117,9 @@ impl ReplayWindow {
 
 /// Returns whether only a wide selection has taken an event whose route names another queue than the replay's.
 fn is_for_another_queue(event: &Event, replay: &Replay, config: &Settings) -> bool {
-    let Some(route) = config.routing.route_to_one_queue(event) else { return false };
-    let names_type = |given: &Pattern| *given == route.event_type || given.to_string() == event.event_type;
-    let is_named = replay.rows.is_some()
-        || !replay.filter.events.is_empty()
-        || replay.filter.event_types.iter().any(names_type);
-    // If all events go to one queue, no other queue can have lost any, so a replay to another one is meant.
-    !is_named && route.routing_key.as_str() != replay.queue && !config.routing.sends_all_as(route)
+    let has_ids = replay.rows.is_some() || !replay.filter.events.is_empty();
+    let queue = config.routing.only_queue(event, &replay.filter.event_types);
+    !has_ids && queue.is_some_and(|queue| queue != replay.queue)
 }
 
 /// Builds the event's message as a relay would, but addressed only to the replay's queue. If the event cannot be sent,

@@ -217,7 +217,8 @@ fn warn_of_uncertain_counts(audited: &Audited) {
 fn warn_of_overtaken_keys(audited: &Audited) {
     let Some(keys) = text::counted(audited.overtaken, "ordering key", "ordering keys") else { return };
     let named = Vec::from_iter(audited.overtaken_keys.iter().take(KEYS_SHOWN).map(|key| format!("{key:?}")));
-    let more = if audited.overtaken > named.len() as u64 { ", and more, which --json lists" } else { "" };
+    let more =
+        if audited.overtaken > named.len() as u64 { ", and more; --json lists up to 1000" } else { "" };
     print::warning(format_args!(
         "for {keys}, the consumer has handled a later event than a missing one, so a replay would deliver an old \
          state last: {}{more}; before you replay, see docs/audit.md",
@@ -234,7 +235,8 @@ fn explain_undecided(audited: &Audited) {
             "{count} may be missing, such as {examples}: the consumer had handled no event of their type and \
              destination before, so only its queue's bindings can tell; name its types with --type, and if \
              the routing key varies within a type, its binding keys with --routing-key; if the queue \
-             is bound to only some of a type's exchanges, give --routing-key without --type"
+             is bound to only some of a type's exchanges, give --routing-key without --type; if their route \
+             names the consumer's queue, give their exact type"
         ));
     }
     if audited.maybe_missing > 0 {

@@ -30,7 +30,11 @@ fn audit(world: &World, consumer: &str, flags: &[&str]) -> (Value, Vec<String>) 
     let result: Value = serde_json::from_str(&output.stdout).unwrap();
     let events = result["events"].as_array().unwrap().iter();
     let missing = Vec::from_iter(events.map(|event| event["event_id"].as_str().unwrap().to_owned()));
-    assert_eq!(output.code, Some(if missing.is_empty() { 0 } else { 75 }), "{output:?}");
+    assert_eq!(
+        output.code,
+        Some(if missing.is_empty() && result["undecided"] == 0 { 0 } else { 75 }),
+        "{output:?}"
+    );
     (result, missing)
 }
 
@@ -73,16 +77,30 @@ fn an_event_whose_route_names_one_queue_is_missing_only_for_the_consumer_of_that
     assert_eq!(missing, ["lost"]);
     assert_eq!([&result["other"], &result["undecided"]], [1, 0]);
 
-    let renewals = ["--type", "subscription.renewal*"];
-    assert!(audit(&world, "billing", &renewals).1.is_empty());
-    assert_eq!(
-        audit(&world, "billing", &[&renewals[..], &["--routing-key", &mailer]].concat()).1,
-        ["renewal"]
-    );
+    for flags in [
+        ["--type", "subscription.renewal*"],
+        ["--type", "subscription.renewal_due"],
+        ["--routing-key", &mailer],
+    ] {
+        assert_eq!(
+            audit(&world, "billing", &[&flags[..], &["--type", "subscription.ren*"]].concat()).1,
+            ["renewal"]
+        );
+    }
+    let renewals = ["--type", "subscription.ren*"];
     publish(&mut world, "other", "note", Some(&mailer));
     assert_eq!(audit(&world, &mailer, &renewals).1, ["renewal"]);
     publish(&mut world, "earlier", "subscription.renewal_soon", Some("postman"));
     assert_eq!(audit(&world, "postman", &renewals).1, ["renewal"]);
+}
+
+#[test]
+fn an_audit_does_not_pass_a_consumer_whose_handled_events_are_all_purged() {
+    let (mut world, _) = with_renewals();
+    world.sql("insert into event_inbox (consumer, event_id) values ('postman', 'purged')");
+    let (result, missing) = audit(&world, "postman", &["--type", "subscription.ren*"]);
+    assert!(missing.is_empty());
+    assert_eq!(result["undecided"], 1);
 }
 
 #[test]
