@@ -5,6 +5,8 @@ mod fate;
 
 use std::io::{IsTerminal, stdout};
 
+use std::time::Duration;
+
 use clap::{Arg, ArgMatches, Command};
 use serde_json::{Value, json};
 
@@ -122,7 +124,9 @@ pub(super) fn show(
         _ => None,
     };
 
-    let why = match fate::explanation(&shown, &peers.relays, config.interval, outbox.table()) {
+    // A relay may have got its interval from a flag.
+    let interval = peers.working.iter().map(|peer| peer.interval).fold(config.interval, Duration::max);
+    let why = match fate::explanation(&shown, &peers.relays, interval, outbox.table()) {
         Some(why) => why,
         None => explain_standing(outbox, &shown),
     };

@@ -149,11 +149,10 @@ fn show_promises_no_poll_for_a_late_event_and_says_whether_it_sees_a_relay() {
     world.insert(&world.queue(), "{}");
     let relay = world.start(&["--interval", "1h"]);
     world.wait_for_published_by(&relay, 1);
-    let mut holder = world.database.connect();
-    wait_until("show sees the relay", DEADLINE, || {
-        holder.batch_execute("update event_outbox set status = 'WAITING', available_at = null, fail_count = 0 where id = 1").unwrap();
-        shown(&world).contains("a relay is running, but has not sent it").then_some(())
-    });
+    world.sql("update event_outbox set status = 'WAITING', available_at = null where id = 1");
+    assert!(shown(&world).contains("next poll"), "the relay's own interval counts");
+    world.sql("update event_outbox set created_at = now() - interval '6 hours' where id = 1");
+    assert!(shown(&world).contains("a relay is running, but has not sent it"));
 }
 
 #[test]
