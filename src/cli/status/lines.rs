@@ -29,7 +29,7 @@ impl Overview {
             lines.extend(relay_lines(&seen.relays));
         }
         if let Ok(broker) = &self.broker {
-            lines.extend(broker.queues.iter().map(queue_line));
+            lines.extend(broker.queues.iter().map(|queue| queue_line(queue, self.database.is_ok())));
         }
         let Ok(seen) = &self.database else { return lines };
 
@@ -126,12 +126,13 @@ fn relay_lines(relays: &[SeenRelay]) -> Vec<Line> {
     relays.iter().map(line).collect()
 }
 
-/// The queue's alert says why its counts are not known.
-fn queue_line(Queue { name, counts }: &Queue) -> Line {
+/// The queue's alert says why its counts are not known. The line says that itself if no alerts follow.
+fn queue_line(Queue { name, counts }: &Queue, alerts_follow: bool) -> Line {
     let line = named("queue").text(format_args!("{name}: "));
     match counts {
         Ok(counts) => line.text(queues::in_words(*counts)),
-        Err(_) => line.toned(Tone::Bad, "not counted"),
+        Err(_) if alerts_follow => line.toned(Tone::Bad, "not counted"),
+        Err(why) => line.toned(Tone::Bad, "not counted").text(format_args!(", because {}", why.text)),
     }
 }
 

@@ -123,7 +123,7 @@ settings! {
             SOCKET;
         metrics_file: Option<PathBuf> = "none", "metrics file for the textfile collector",
             FILE;
-        alert_queues: Vec<String> = "none", "queues that the command alerts looks at",
+        alert_queues: Vec<String> = "none", "queues that alerts and status look at",
             QUEUES;
         alert_queue_max: Option<u32> = "none", "max. ready messages in such a queue",
             count!(none or "0" to "1000000000");

@@ -164,7 +164,8 @@ fn lose_the_queue_beside_a_second_one(shop: &mut Shop, on_call: &mut Reader) {
     shop.append("order.reviewed");
     shop.wait_until_published();
     let (_, status) = on_call.run(&mut shop.machine, "outboxd status");
-    assert!(!status.contains("alert") && !status.contains("warning"), "{status}");
+    assert!(status.contains(r#"alert: queue "billing" is missing"#), "{status}");
+    assert!(status.matches("alert:").count() == 1 && !status.contains("warning"), "{status}");
 
     on_call.follow(&mut shop.machine, between(INCIDENT, "If a second queue", "If your events"));
     on_call.follow(&mut shop.machine, between(INCIDENT, "2. Stop", "3. Restore"));
