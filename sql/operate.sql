@@ -315,7 +315,8 @@ end
 
 -- part: skip_note
 -- Marks a row for which the later events of its ordering key wait.
-case when {has_key} and status in ({holding}) then 'ordered' end
+-- Unlike `has_key`, the test of the length does not read a long key, so an event with a damaged key can be skipped.
+case when octet_length(ordering_key) > 0 and status in ({holding}) then 'ordered' end
 
 -- part: awaits_schedule
 -- True if a row of `outbox` is scheduled for a time that is still to come. The end of a back-off is no schedule, and neither
