@@ -148,20 +148,28 @@ fn a_cancel_of_a_finished_event_only_adds_its_mark_and_adds_it_once() {
 #[test]
 fn a_retry_leaves_an_event_that_is_cancelled_after_the_retry_has_found_it() {
     let mut world = World::new();
-    for _ in 0..2 {
-        world.insert_with("t", "{}", "status", "'SKIPPED'");
-    }
-    // A rejected first row makes the retry split its batch, and call back before it takes the second row.
+    let id = world.insert_with("t", "{}", "status", "'SKIPPED'");
+    let event_id = world.row(id).event_id;
+    // The retry's first update only tests its privileges. Its second waits for the lock that the test holds.
     world.sql(
-        "create function refuse() returns trigger language plpgsql as 'begin raise exception ''no''; end';
-         create trigger refuse before update on event_outbox for each row when (old.id = 1) execute function refuse()",
+        "create sequence updates;
+         create function hold() returns trigger language plpgsql
+            as $$ begin perform pg_advisory_xact_lock(7) where nextval('public.updates') = 2; return null; end $$;
+         create trigger hold before update on event_outbox for each statement execute function hold();
+         select pg_advisory_lock(7)",
     );
+
     let filter = Filter { statuses: vec![Status::Skipped], ..Filter::default() };
     let retry = Retry { filter, deadline: Deadline::Keep, rate: None, limit: None, dry_run: false };
     let mut outbox = Outbox::with(&world.settings());
-    let event_id = world.row(2).event_id;
-    outbox.retry(&retry, |_| cancels(&mut world.client, &event_id)).unwrap_err();
-    assert_eq!(world.count("SKIPPED"), 2);
+    let retrying = thread::spawn(move || outbox.retry(&retry, |_| true));
+    let waits = "select from pg_stat_activity where datname = current_database() and wait_event = 'advisory'";
+    wait_until("the retry waits", DEADLINE, || world.client.query(waits, &[]).unwrap().pop());
+    assert!(cancels(&mut world.client, &event_id));
+    world.sql("select pg_advisory_unlock(7)");
+
+    assert!(retrying.join().unwrap().unwrap_err().to_string().contains("changed by another session"));
+    assert_eq!(world.row(id).status, "SKIPPED");
 }
 
 #[test]
