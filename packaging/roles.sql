@@ -282,7 +282,7 @@ begin
                     select
                     from policy, unnest(polroles) as named
                     where not polpermissive and pg_get_expr(polqual, polrelid) <> 'true'
-                        and (polcmd <> 'd' or 'delete' = any(need.commands))
+                        and (polcmd <> 'd' or 'delete' = any(need.commands) or need.role = relay) -- The relay purges too.
                         and (named = 0 or pg_has_role(need.role, named, 'usage'))
                 ) as restrict_role,
             exists (select from policy where is_scripts and polname = need.policy) as has_scripts,
@@ -313,11 +313,11 @@ begin
         elsif not policies.has_users then
             continue when policies.has_scripts;
             -- Tenants are members of two of the roles. Such a policy shows a tenant no rows once any policy of the user's applies
-            -- to it, and takes none once one applies to its inserts. So the user's takes effect before this script runs again.
+            -- to it, and takes none once one applies to its inserts or updates. So the user's takes effect before this script runs again.
             execute format('create policy %I on %s to %I ', need.policy, need.relation, need.role) || case
                 when need.role not in (writer, consumer) then 'using (true)'
                 else format(
-                    $sql$using (not exists (%1$s)) with check (not exists (%1$s and polcmd in ('*', 'a')))$sql$,
+                    $sql$using (not exists (%1$s)) with check (not exists (%1$s and polcmd in ('*', 'a', 'w')))$sql$,
                     format($sql$
                         select
                         from pg_catalog.pg_policy, unnest(polroles) as named

@@ -357,6 +357,14 @@ fn a_tenants_policy_for_reading_takes_effect_before_the_script_runs_again() {
     );
     assert!(!can(&app, "north", READ));
     assert!(can(&app, "north", APPEND));
+
+    sql(
+        &app,
+        "select outbox_append('north', '{}'); grant update on event_outbox to north;
+         create policy changes on event_outbox for update to north using (event_type = current_user)",
+    );
+    assert!(can(&app, "north", "update event_outbox set payload = '[]'"));
+    assert!(!can(&app, "north", "update event_outbox set event_type = 'south'"));
 }
 
 #[test]
@@ -393,6 +401,10 @@ fn a_restrictive_policy_shuts_the_relay_out_only_if_it_applies_to_the_relay() {
     assert!(fails(&app, "postgres", &[]).contains("outbox_relay on event_outbox (let your restrictive"));
 
     sql(&app, "alter policy own on event_outbox to north; grant outbox_writer to north");
+    sql(&app, "create policy keep on event_outbox as restrictive for delete to outbox_relay using (false)");
+    assert!(fails(&app, "postgres", &[]).contains("outbox_relay on event_outbox (let your restrictive"));
+
+    sql(&app, "alter policy keep on event_outbox to outbox_oncall");
     sql(&app, "create policy writes on event_outbox as restrictive with check (event_type <> '')");
     succeeds(&app, "postgres", &[]);
     assert_eq!(north_appends(&app), [true, false]);
