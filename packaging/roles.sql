@@ -282,7 +282,8 @@ begin
                     select
                     from policy, unnest(polroles) as named
                     where not polpermissive and pg_get_expr(polqual, polrelid) <> 'true'
-                        and (polcmd <> 'd' or 'delete' = any(need.commands) or need.role = relay) -- The relay purges too.
+                        -- The relay deletes from the outbox as a member of the purger.
+                        and (polcmd <> 'd' or 'delete' = any(need.commands) or need.role = relay and 'update' = any(need.commands))
                         and (named = 0 or pg_has_role(need.role, named, 'usage'))
                 ) as restrict_role,
             exists (select from policy where is_scripts and polname = need.policy) as has_scripts,
