@@ -143,7 +143,7 @@ cross join ({rows_without_status}) as strays
 coalesce(available_at, created_at)
 
 -- part: is_within_last_hour
--- Ends the test whether a time lies in the last hour. The minute allows for a column that rounds.
+-- Follows a time, and is true if that time lies in the last hour. The extra minute allows for a column that rounds up.
 between statement_timestamp() - interval '1 hour' and statement_timestamp() + interval '1 minute'
 
 -- part: expiry_columns
@@ -151,7 +151,7 @@ between statement_timestamp() - interval '1 hour' and statement_timestamp() + in
 created_at, available_at, expired_at, fail_count, last_retried_at, last_error
 
 -- part: expired_lately
--- Lists the latest of the events that have expired within the last hour.
+-- Lists the events that have expired within the last hour, up to $rows_max of the latest.
 -- $rows_max int8
 select {expiry_columns}
 from {table}

@@ -50,7 +50,7 @@ order by outbox.id + 0
 limit $rows_max
 
 -- part: mark_name
--- Yields a regular expression for the mark's name in the text of the headers.
+-- Yields a regular expression that finds the name x-outboxd-secret in the text of the headers.
 E'(?<!\\\\)"x[-_]outboxd[-_]secret"'
 
 -- part: false_mark

@@ -220,7 +220,7 @@ impl Audited {
             self.count_unreadable(event.id);
         } else if evidence.is_for_another_queue(event) {
             self.other += 1;
-            // A consumer that has lost all its events for longer than the outbox keeps them shows no queue either.
+            // Without a handled event in the outbox, the queue may well be this consumer's, so the audit must not pass.
             if !evidence.has_handled_any() {
                 self.count_if_guessed(event, evidence, grace_began);
             }

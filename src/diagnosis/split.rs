@@ -132,7 +132,7 @@ fn name_the_cluster() -> Remedy {
 enum Difference {
     /// Two names at the same hosts may be those of one cluster, which an import of definitions has renamed.
     Name,
-    /// The hosts differ too, but a default name may belong to another node of the same cluster.
+    /// Both the cluster names and the hosts differ, but a default name may belong to another node of the same cluster.
     PossiblyCluster,
     Cluster,
     Vhost,

@@ -309,7 +309,7 @@ impl Init<'_, '_> {
             return Ok(Initialised::Created);
         }
         let mut is_changed = is_upgraded || !changes.is_empty();
-        // An application's every start must not undo a grant that the owner has made on purpose.
+        // An application calls this at each start, which must not undo a grant that the owner has made on purpose.
         if is_changed || self.caller == Caller::Command {
             is_changed |=
                 self.retry_on_lock_timeout(|client| protect::close_to_triggers(client, relation))?;
