@@ -297,6 +297,8 @@ fn in_doubt_no_relay_waits_for_stage_1_and_stage_1_yields() {
     };
     assert_eq!(publish(&mut world), Answer::Published);
     world.wait_for_published(1);
+    // An announcement contains the current second, so a lock of the first one could stay beside the new ones.
+    world.sql("select pg_advisory_unlock_all()");
     play_doubtful_relay(&mut world);
     end_other_sessions(&mut world);
     wait_until("stage 1 yields", DEADLINE, || {
