@@ -8,14 +8,39 @@
 {mentions_secret} and case when status in ('WAITING', 'FAILED') then 0 else 1 end = 1 and {is_secret}
     and (status::text in ('PUBLISHED', 'EXPIRED', 'SKIPPED') or status::text = 'DEAD' and {is_overdue}) is true
 
+-- name: first_deadline
+-- Returns the seconds until the first deadline of the unfinished secret events after the row $after, with the number of
+-- those events and their last id. An event that only mentions the mark counts too, which spares reading the headers.
+-- Index: the partial index of secret events. Locks: none.
+-- $after int8
+select
+    count(*) as events,
+    max(id)::bigint as last_id,
+    extract(epoch from min(deadline) - statement_timestamp())::float8 as seconds
+from (
+    select id, case when isfinite(expired_at) and expired_at >= {first_real_time} then expired_at end as deadline
+    from {table} as outbox
+    where {may_be_unfinished_secret} and id + 0 > $after
+    order by outbox.id + 0
+) as waiting
+
 -- name: expire
 -- Marks unfinished secret events as EXPIRED once their deadline has passed, as `settle::expired` does. No claim takes such
 -- an event while its key is blocked or the broker is down.
 -- Index: the partial index of secret events. Locks: the rows, until the commit. A row that a claim has locked is left to it.
+-- $after int8: the last id of the previous batch
 -- $rows_max int8
 -- $reason text: the new last_error
 -- $reason_in_doubt text: the same, for an event that a queue may have from an earlier attempt
 -- $in_doubt text[]: the last_error of such an event contains one of these texts
+with outboxd_overdue as materialized (
+    select id
+    from {table} as found
+    where {may_be_unfinished_secret} and id + 0 > $after and {is_overdue} is true and {is_secret}
+    order by found.id + 0
+    limit $rows_max
+    for no key update skip locked
+)
 update {table}
 set status = 'EXPIRED',
     available_at = clock_timestamp(),
@@ -24,20 +49,15 @@ set status = 'EXPIRED',
             then $reason_in_doubt
         else $reason
     end, {last_error_max})
-where {is_unfinished_secret} and (id = any(array(
-    select id
-    from {table} as found
-    where {is_unfinished_secret} and {is_overdue} is true
-    order by found.id + 0
-    limit $rows_max
-    for no key update skip locked
-))) is true
+where {may_be_unfinished_secret}
+    and id + 0 between (select min(id) from outboxd_overdue) and (select max(id) from outboxd_overdue)
+    and (id in (select id from outboxd_overdue)) is true and {is_overdue} is true and {is_secret}
 returning id::bigint
 
--- part: is_unfinished_secret
--- True if an event is secret, and WAITING or FAILED.
+-- part: may_be_unfinished_secret
+-- True if an event meets `mentions_secret`, and is WAITING or FAILED.
 -- Index: the partial index of secret events.
-{mentions_secret} and case when status in ('WAITING', 'FAILED') then 0 else 1 end = 0 and {is_secret}
+{mentions_secret} and case when status in ('WAITING', 'FAILED') then 0 else 1 end = 0
 
 -- name: erasable
 -- Lists the next rows to erase. Locks: none.

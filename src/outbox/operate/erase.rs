@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::alert_facts::History;
+use super::deadlines::Deadlines;
 use super::query::{Query, if_denied, read_fact, read_rows};
 use crate::config::TableName;
 use crate::error::remedy::{Command, Remedy};
@@ -50,6 +51,7 @@ pub(crate) enum Unerased {
 /// rows, the others are erased first.
 pub(crate) fn erase(
     outbox: &mut Outbox,
+    deadlines: &mut Deadlines,
     on_expired: impl Fn(u64),
     is_cancelled: impl Fn() -> bool,
 ) -> Result<u64> {
@@ -60,7 +62,10 @@ pub(crate) fn erase(
     outbox.with_session(|pooled| pooled.session.ensure_writable())?;
 
     // A table that rejects this update must not keep the finished events from being erased.
-    let expiring = expire(outbox, on_expired, &is_cancelled);
+    let expiring = match deadlines.has_one_passed(outbox) {
+        Ok(true) => expire(outbox, on_expired, &is_cancelled),
+        looked => looked.map(drop),
+    };
     let mut erased = 0;
     let mut rejected = Vec::new();
     let mut after = i64::MIN;
@@ -83,8 +88,10 @@ pub(crate) fn erase(
 /// Marks the secret events as EXPIRED whose deadline has passed while they wait, so that they can be erased.
 fn expire(outbox: &mut Outbox, on_expired: impl Fn(u64), is_cancelled: impl Fn() -> bool) -> Result<()> {
     let reason = last_error::expired("expired_at");
+    let mut after = i64::MIN;
     while !is_cancelled() {
         let parameters = values![
+            after,
             rows_max = BATCH_ROWS,
             reason = reason.clone(),
             reason_in_doubt = last_error::in_doubt(&reason),
@@ -97,6 +104,9 @@ fn expire(outbox: &mut Outbox, on_expired: impl Fn(u64), is_cancelled: impl Fn()
         }
         if sql::bigint(rows.len()) < BATCH_ROWS {
             break;
+        }
+        for row in &rows {
+            after = after.max(row.get("id")?);
         }
     }
     Ok(())

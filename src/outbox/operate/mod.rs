@@ -11,6 +11,7 @@ pub(crate) mod backlog;
 mod blocked;
 mod change;
 pub(crate) mod checkpoint;
+pub(crate) mod deadlines;
 mod edit;
 pub(crate) mod erase;
 pub(crate) mod facts;

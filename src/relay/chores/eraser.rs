@@ -4,8 +4,8 @@
 //! A polling relay erases on a thread with a session of its own. So neither a long drain, nor a long `interval`, nor
 //! the broker's outage delays the erasing, and the erasing delays no event.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use crate::config::Settings;
 use crate::error::{Result, Server};
 use crate::event::Tally;
 use crate::outbox::Outbox;
+use crate::outbox::operate::deadlines::Deadlines;
 use crate::outbox::operate::erase::erase;
 use crate::outbox::sql::SecretIndex;
 use crate::relay::report::Reporter;
@@ -37,13 +38,14 @@ pub(in crate::relay) enum Cue {
     NoSession,
 }
 
-/// Runs the passes. Its clones share the cue and the count.
+/// Runs the passes. Its clones share the cue, the count and the deadlines.
 #[derive(Clone)]
 pub(in crate::relay) struct Eraser {
     /// At most one cue waits in this channel.
     cues: (Sender<Cue>, Receiver<Cue>),
     /// The number of events that the passes have marked as EXPIRED, and that the relay has not counted yet.
     expired: Arc<AtomicU64>,
+    deadlines: Arc<Mutex<Deadlines>>,
     has_failed: bool,
 }
 
@@ -70,7 +72,7 @@ impl Chore for EraserThread {
 
 impl Eraser {
     pub(in crate::relay) fn new() -> Self {
-        Self { cues: bounded(1), expired: Arc::default(), has_failed: false }
+        Self { cues: bounded(1), expired: Arc::default(), deadlines: Arc::default(), has_failed: false }
     }
 
     pub(in crate::relay) fn cue(&self, cue: Cue) {
@@ -100,7 +102,7 @@ impl Eraser {
             };
             let Some(cue) = cue else { return };
 
-            let result = pass(&mut outbox, cue, &self.expired, has_ended);
+            let result = self.pass(&mut outbox, cue, has_ended);
             // The session ends with the pass, so that it takes no connection from the relay for long.
             outbox.close_sessions();
             // The next secret event may be finished by another process, while this relay sleeps.
@@ -123,9 +125,9 @@ impl Eraser {
         let (_, cues) = &self.cues;
         let Ok(cue) = cues.try_recv() else { return };
         let is_abandoned = is_cancelled.clone();
-        let expired = Arc::clone(&self.expired);
+        let eraser = self.clone();
         if let Some(result) =
-            outbox.lend_pool_and_wait(move |outbox| pass(outbox, cue, &expired, is_abandoned), is_cancelled)
+            outbox.lend_pool_and_wait(move |outbox| eraser.pass(outbox, cue, is_abandoned), is_cancelled)
         {
             self.record(result);
         }
@@ -157,25 +159,26 @@ impl Eraser {
         }
         self.has_failed = result.is_err();
     }
-}
 
-/// Returns the number of erased events, or `None` if nothing shows that the table has secret events.
-fn pass(
-    outbox: &mut Outbox,
-    cue: Cue,
-    expired: &AtomicU64,
-    is_cancelled: impl Fn() -> bool,
-) -> Result<Option<u64>> {
-    if cue == Cue::NoSession
-        && !outbox.capabilities().is_ok_and(|table| table.secret_index == SecretIndex::Used)
-    {
-        return Ok(None);
+    /// Returns the number of erased events, or `None` if nothing shows that the table has secret events.
+    fn pass(&self, outbox: &mut Outbox, cue: Cue, is_cancelled: impl Fn() -> bool) -> Result<Option<u64>> {
+        if cue == Cue::NoSession
+            && !outbox.capabilities().is_ok_and(|table| table.secret_index == SecretIndex::Used)
+        {
+            return Ok(None);
+        }
+        let list = shell::outboxd("list --status expired --newest", outbox.table()).to_string();
+        let on_expired = |events| {
+            let line = LogLine::new(Level::Warn, "secret events have expired unsent");
+            line.with("events", events).with("see", list.as_str()).log();
+            self.expired.fetch_add(events, Ordering::Relaxed);
+        };
+
+        // The pass works on a copy, because an abandoned pass may still be waiting for the server.
+        let shared = || self.deadlines.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut deadlines = *shared();
+        let erased = erase(outbox, &mut deadlines, on_expired, is_cancelled);
+        *shared() = deadlines;
+        erased.map(Some)
     }
-    let list = shell::outboxd("list --status expired --newest", outbox.table()).to_string();
-    let on_expired = |events| {
-        let line = LogLine::new(Level::Warn, "secret events have expired unsent");
-        line.with("events", events).with("see", list.as_str()).log();
-        expired.fetch_add(events, Ordering::Relaxed);
-    };
-    erase(outbox, on_expired, is_cancelled).map(Some)
 }

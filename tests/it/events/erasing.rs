@@ -145,6 +145,58 @@ fn a_secret_event_behind_a_blocked_key_expires_and_is_erased_at_its_deadline() {
     assert_eq!(errors[1], format!("possibly delivered; {}", errors[0]));
 }
 
+/// Writes secret events that wait behind a DEAD event, so that no claim takes them. The deadline is SQL.
+fn write_blocked(world: &mut World, count: i64, deadline: &str) {
+    world.sql(&format!(
+        "insert into event_outbox (event_id, event_type, payload, status, ordering_key)
+         values ('head', 't', '{{}}', 'DEAD', 'k') on conflict do nothing;
+         insert into event_outbox (event_id, event_type, payload, ordering_key, headers, expired_at)
+         select gen_random_uuid(), 't', '\"token\"', 'k', {MARK}, {deadline} from generate_series(1, {count})"
+    ));
+}
+
+fn entries_read(world: &mut World) -> i64 {
+    world.wait_for_statistics();
+    let sql = "select idx_tup_read from pg_stat_user_indexes where indexrelname = 'event_outbox_secret'";
+    world.client.query_one(sql, &[]).unwrap().get(0)
+}
+
+#[test]
+fn many_waiting_secret_events_are_read_once_while_no_deadline_passes() {
+    let mut world = routed(World::new());
+    write_blocked(&mut world, 1000, "now() + interval '1 day'");
+    let mut relay = Relay::with(world.settings());
+    for _ in 0..5 {
+        assert!(relay.tick(&Stop::new()).trouble.is_none());
+    }
+    relay.close();
+    assert_eq!(entries_read(&mut world), 1000);
+}
+
+#[test]
+fn beside_many_waiting_secret_events_an_old_and_a_new_one_expire_at_their_deadlines() {
+    let mut world = routed(World::new());
+    write_blocked(&mut world, 1, "now() + interval '2 s'");
+    write_blocked(&mut world, 1000, "now() + interval '1 day'");
+    let mut relay = Relay::with(world.settings());
+    wait_until("the old event is erased", DEADLINE, || {
+        assert!(relay.tick(&Stop::new()).trouble.is_none());
+        (kept(&mut world).len() == 1000).then_some(())
+    });
+    assert!(relay.tick(&Stop::new()).trouble.is_none());
+    write_blocked(&mut world, 1, PAST);
+    assert_eq!((relay.tick(&Stop::new()).tally.expired, kept(&mut world).len()), (1, 1000));
+}
+
+#[test]
+fn each_batch_of_overdue_events_reads_only_its_own_rows() {
+    let mut world = routed(World::new());
+    write_blocked(&mut world, 10_000, PAST);
+    world.once(&[], 0);
+    let read = entries_read(&mut world);
+    assert!(read < 100_000 && kept(&mut world).is_empty(), "{read} entries");
+}
+
 #[test]
 fn each_batch_reads_only_its_own_rows() {
     let mut world = routed(World::new());
@@ -153,9 +205,7 @@ fn each_batch_reads_only_its_own_rows() {
          select n, 't', '\"token\"', 'SKIPPED', {MARK} from generate_series(1, 10000) as n"
     ));
     world.once(&[], 0);
-    world.wait_for_statistics();
-    let sql = "select idx_tup_read from pg_stat_user_indexes where indexrelname = 'event_outbox_secret'";
-    let read: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+    let read = entries_read(&mut world);
     assert!(read < 50_000 && kept(&mut world).is_empty(), "{read} entries");
 }
 
