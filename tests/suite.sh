@@ -56,7 +56,17 @@ chaos() {
     return 1
 }
 
+# Each of the quick tests copies and drops a database, which costs far less in memory than on a disk.
+keep_data_in_memory() {
+    local free_kib
+    free_kib=$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 { print $4 }')
+    if [ -w /dev/shm ] && [ "${free_kib:-0}" -ge $((3 * 1024 * 1024)) ]; then
+        export OUTBOXD_TEST_DATA=${OUTBOXD_TEST_DATA:-/dev/shm}
+    fi
+}
+
 fast() {
+    keep_data_in_memory
     step build "${cargo[@]}" test --locked --no-run || return
     step unit unit_tests
     step examples "${cargo[@]}" test --locked --doc || echo "  cargo test --doc" >>"$logs/again"
@@ -76,6 +86,7 @@ slow() {
 }
 
 release() {
+    keep_data_in_memory
     echo "testing ${OUTBOXD_TEST_BINARY:?}"
     step build "${cargo[@]}" test --locked --no-run || return
     step integration tests --test=it --skip ::slow::

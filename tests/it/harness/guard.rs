@@ -36,7 +36,7 @@ impl Guard {
     pub fn for_server(prefix: &str) -> Guard {
         loop {
             let mark = unique_name();
-            let folder = std::env::temp_dir().join(&mark);
+            let folder = data_folder().join(&mark);
             match fs::create_dir(&folder) {
                 Ok(()) => return Guard::start(mark, Some(folder), prefix.to_owned()),
                 // The folder is left from an earlier process with the same id, after a crash of the machine.
@@ -107,6 +107,11 @@ fn script(mode: &str, mark: &str, folder: Option<&Path>, prefix: &str) -> Comman
     command.env_remove(MARK).current_dir("/").process_group(0);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command
+}
+
+/// Returns the folder in which each server gets its own.
+pub fn data_folder() -> PathBuf {
+    std::env::var_os("OUTBOXD_TEST_DATA").map_or_else(std::env::temp_dir, PathBuf::from)
 }
 
 /// Returns a name of the form `outboxd-<process id>-<number>`.

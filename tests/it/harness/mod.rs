@@ -36,6 +36,7 @@ pub use self::breakable::{Breakable, breakable};
 pub use self::broker::{Broker, Message, drain_queue};
 pub use self::certificates::{Certificates, Identity, PKCS12_PASSWORD};
 pub use self::database::{Cluster, Database, describe};
+pub use self::guard::data_folder;
 pub use self::hostile::{Behaviour, Hostile};
 pub use self::nodes::Nodes;
 pub use self::pooler::Pooler;

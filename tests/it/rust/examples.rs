@@ -10,7 +10,7 @@ use std::{env, fs, thread};
 use outboxd::{Settings, outbox};
 use postgres::{Client, NoTls};
 
-use crate::harness::{AmqpValue, Broker, Message, Output, Proc, Servers, unique, wait_until};
+use crate::harness::{AmqpValue, Broker, Message, Output, Proc, Servers, data_folder, unique, wait_until};
 use crate::world::{BUILT_BINARY, DEADLINE, World};
 
 /// Returns the path of a built example. `cargo test` builds the examples; `cargo test --test it` uses those already
@@ -186,7 +186,7 @@ impl Demo {
     /// Counts the data folders of the demo's servers, whose names contain its process id.
     fn folders(&self) -> usize {
         let mine = format!("outboxd-{}-", self.process.id());
-        let entries = fs::read_dir(env::temp_dir()).unwrap().flatten();
+        let entries = fs::read_dir(data_folder()).unwrap().flatten();
         entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&mine)).count()
     }
 
