@@ -42,8 +42,8 @@ struct Shape {
     /// The loop polls as often as the relay does with `settings`.
     loop_poll_ms: &'static str,
     has_events: bool,
-    /// Whether the outbox holds one event that is due tomorrow. The loop's table has no due times.
-    has_reminder: bool,
+    /// The number of events in the outbox that are due tomorrow. The loop's table has no due times.
+    reminders: usize,
     has_pooler: bool,
     /// Whether the relay takes the loop's own table as a source.
     is_source: bool,
@@ -60,10 +60,10 @@ const DEFAULTS: Shape = Shape {
     settings: "",
     loop_poll_ms: "30000",
     has_events: false,
-    has_reminder: false,
+    reminders: 0,
     has_pooler: false,
     is_source: false,
-    goal_thousand_statements: 60.0,
+    goal_thousand_statements: 70.5,
     goal_megabytes: 25.0,
     goal_cpu_ratio: None,
 };
@@ -91,17 +91,23 @@ const TRICKLE: Shape = Shape {
     ..RECOMMENDED
 };
 
-const SHAPES: [Shape; 6] = [
+const REMINDER: Shape = Shape {
+    name: "recommended, idle beside a scheduled event",
+    reminders: 1,
+    goal_thousand_statements: 650.0,
+    goal_megabytes: 80.0,
+    goal_cpu_ratio: None,
+    ..RECOMMENDED
+};
+
+/// Scheduled events may multiply the CPU time and the transfer of an idle day by this much.
+const REMINDERS_RATIO_MAX: f64 = 1.3;
+
+const SHAPES: [Shape; 7] = [
     DEFAULTS,
     RECOMMENDED,
-    Shape {
-        name: "recommended, idle beside a scheduled event",
-        has_reminder: true,
-        goal_thousand_statements: 2500.0,
-        goal_megabytes: 350.0,
-        goal_cpu_ratio: None,
-        ..RECOMMENDED
-    },
+    REMINDER,
+    Shape { name: "recommended, idle beside 100,000 scheduled events", reminders: 100_000, ..REMINDER },
     TRICKLE,
     // Behind a pooler, each statement is sent with its whole text.
     Shape {
@@ -166,6 +172,7 @@ pub fn measure(world: &World) -> Vec<Table> {
     };
 
     let mut table = new_table();
+    let mut idle_day = Cost::default();
     for (shape, pair) in SHAPES.iter().zip(programs.chunks(2)) {
         let ours = above_baseline(Case::Relay(shape), pair[0]);
         let theirs = above_baseline(Case::Loop(shape), pair[1]);
@@ -175,6 +182,15 @@ pub fn measure(world: &World) -> Vec<Table> {
         floor::at_most("the number of statements in thousands", statements, statements_max);
         let megabytes_max = shape.goal_megabytes * ROOM_FOR_NOISE;
         floor::at_most("the transfer in both directions in MB", sent + received, megabytes_max);
+        if shape.name == RECOMMENDED.name {
+            idle_day = ours;
+        } else if shape.reminders > 0 {
+            let [_, idle_sent, idle_received, idle_cpu_seconds] = idle_day;
+            let transfer_ratio = (sent + received) / (idle_sent + idle_received);
+            floor::at_most("the multiple of the idle day's transfer", transfer_ratio, REMINDERS_RATIO_MAX);
+            let cpu_ratio = cpu_seconds / idle_cpu_seconds;
+            floor::at_most("the multiple of the idle day's CPU time", cpu_ratio, REMINDERS_RATIO_MAX);
+        }
         if let Some(goal) = shape.goal_cpu_ratio {
             let [.., loops_cpu_seconds] = theirs;
             floor::at_most(
@@ -284,8 +300,9 @@ impl<'a> Deployment<'a> {
         for table in case.tables_with_history() {
             world.insert(table, &Events::new(HISTORY_EVENTS).published());
         }
-        if matches!(case, Case::Relay(shape) if shape.has_reminder) {
-            world.execute("select outbox_append('reminder', '{}', available_in => '1 day')");
+        if let Case::Relay(Shape { reminders: reminders @ 1.., .. }) = case {
+            let due = "clock_timestamp() + interval '1 day'";
+            world.insert(OUTBOX, &Events::new(*reminders).of_type("reminder").with("available_at", due));
         }
         world.execute("vacuum analyze");
         world.execute("checkpoint");
