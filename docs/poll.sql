@@ -161,7 +161,17 @@ where (id between $first_id and $last_id and id not in (select unnest($skipped))
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+    select ordering_key, created_at, expired_at
+    from "event_outbox"
+    where status in ('WAITING', 'FAILED') and id >= (
+        select greatest(id::numeric - 5000, -9223372036854775808)::int8
+        from "event_outbox"
+        where status in ('WAITING', 'FAILED') and id is not null
+        order by id desc
+        limit 1
+    )
+    order by id desc
+    limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
@@ -174,11 +184,11 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.001962444', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.018577329', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
--- One scheduled, blocked or young event is enough for that.
+-- One blocked or young event is enough for that. Beside scheduled events, a poll first asks whether one could be due.
 -- With or without a search, a claim that has locked events with ordering keys then checks their order.
 
 with outboxd_span as materialized (
@@ -216,7 +226,17 @@ select id, (case when ((ordering_key collate "C") > '' and ordering_key is not n
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+    select ordering_key, created_at, expired_at
+    from "event_outbox"
+    where status in ('WAITING', 'FAILED') and id >= (
+        select greatest(id::numeric - 5000, -9223372036854775808)::int8
+        from "event_outbox"
+        where status in ('WAITING', 'FAILED') and id is not null
+        order by id desc
+        limit 1
+    )
+    order by id desc
+    limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
@@ -272,7 +292,17 @@ select id, id = keys.first or (status <> 'DEAD' and (case
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+    select ordering_key, created_at, expired_at
+    from "event_outbox"
+    where status in ('WAITING', 'FAILED') and id >= (
+        select greatest(id::numeric - 5000, -9223372036854775808)::int8
+        from "event_outbox"
+        where status in ('WAITING', 'FAILED') and id is not null
+        order by id desc
+        limit 1
+    )
+    order by id desc
+    limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
@@ -302,6 +332,7 @@ select
 from (
     select
         count(*) as span_rows,
+        count(*) filter (where state in ('backing_off', 'scheduled')) as scheduled_rows,
         max(id)::bigint as last_id,
         min(id) filter (where state in ('young', 'tried'))::bigint as first_early
     from outboxd_span
@@ -392,7 +423,17 @@ where id = any(array(select id from outboxd_wanted)) and status in ('WAITING', '
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+    select ordering_key, created_at, expired_at
+    from "event_outbox"
+    where status in ('WAITING', 'FAILED') and id >= (
+        select greatest(id::numeric - 5000, -9223372036854775808)::int8
+        from "event_outbox"
+        where status in ('WAITING', 'FAILED') and id is not null
+        order by id desc
+        limit 1
+    )
+    order by id desc
+    limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
@@ -406,7 +447,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.001482366', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.021429402', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,
@@ -443,6 +484,6 @@ where outbox.id = any($ids) and (status in ('WAITING', 'FAILED')) is true
     )
 )
 returning coalesce(status = 'PUBLISHED', false);
--- For example: $ids = '{3,5,4}'
+-- For example: $ids = '{3,4,5}'
 
 commit;

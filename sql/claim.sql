@@ -128,6 +128,7 @@ select
 from (
     select
         count(*) as span_rows,
+        count(*) filter (where state in ('backing_off', 'scheduled')) as scheduled_rows,
         max(id)::bigint as last_id,
         min(id) filter (where state in ('young', 'tried'))::bigint as first_early
     from outboxd_span

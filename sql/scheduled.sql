@@ -1,8 +1,8 @@
 -- These statements find the due events without reading the many events that may be scheduled or in back-off. They need
 -- the indexes of schema/0016_due.sql.
 --
--- Only claims use them. Counting the scheduled events still reads them all, as `status`, the metrics and an idle
--- `once --json` do. A `once` that reaches its limit on events or time may read them too, to tell whether more is due.
+-- Counting the scheduled events still reads them all, as `status`, the metrics and an idle `once --json` do. A `once` that
+-- reaches its limit on events or time may read them too, to tell whether more is due.
 
 -- part: tried
 -- Yields 1 for an event that has been attempted, and otherwise 0. This is the first column of the index by due time.
@@ -13,14 +13,45 @@
 -- only for a query that has it.
 from {table} where status in ('WAITING', 'FAILED') and {tried} < 2
 
+-- part: could_have_come
+-- True if an event's due time may have come. In the hour before summer time ends, a time without a zone is read as the
+-- later of two equal local times, and an event may be due all the same (see `state`). So local times are compared.
+(available_at <= statement_timestamp()::timestamp)
+
+-- part: first_that_could_be_due
+-- Returns a row if an unfinished event has reached its due time or its deadline, or has no due time. If {counts_attempted}
+-- is true, each attempted event counts too. Each branch begins at its latest entry, because the dead rows are older.
+-- Index: the partial indexes by due time and on expired_at.
+(select true as found {by_due_time} and {tried} in (0, 1) and {could_have_come} order by {tried} desc, available_at desc limit 1)
+union all (
+    select true from {table} where status in ('WAITING', 'FAILED') and available_at is not null and {is_overdue}
+    order by expired_at desc limit 1
+)
+union all (
+    -- With a condition that is always false, the plan would have a disabled sort, whose high cost causes JIT compilation.
+    select true {by_due_time} and {tried} = any(array[1]) order by {tried} desc, available_at desc limit {counts_attempted}::int
+)
+union all
+(select true {by_due_time} and {tried} in (0, 1) and available_at is null order by {tried} desc, available_at desc, id desc limit 1)
+limit 1
+
+-- name: are_all
+-- Returns whether all unfinished events are scheduled for later and were never attempted, and no event is DEAD.
+-- Index: as in `first_that_could_be_due`, and the partial index on the ids of FAILED and DEAD rows. Locks: none.
+select coalesce(
+    (select true from {table} where status in ('FAILED', 'DEAD') order by id desc limit 1),
+    ({first_that_could_be_due})
+) is null as are_all
+
 -- name: are_many
 -- Returns whether so many events wait for their due time that a claim should first look up the due ones with the
--- statement `due_ids`, which costs a round trip. That is the case if at least 500 events are unfinished, and at least
+-- statement `due_ids`, which costs a round trip. That is the case if at least 200 events are unfinished, and at least
 -- 20 of them have a due time in the future. The statement is sent together with `claim::begin`.
+-- A pass that reads 200 rows in vain is no longer repeated at each poll (`relay/walk/scan.rs`), so the limit is not higher.
 -- Index: the partial index by due time, and the partial index on the ids of unfinished rows. Locks: none.
 select coalesce(
     (
-        select (select true from {table} where status in ('WAITING', 'FAILED') order by id desc offset 499 limit 1)
+        select (select true from {table} where status in ('WAITING', 'FAILED') order by id desc offset 199 limit 1)
         {by_due_time} and {tried} in (0, 1) and available_at > statement_timestamp()
         order by {tried}, available_at
         offset 19

@@ -36,17 +36,14 @@ impl Figures {
         self.looked.elapsed() > STALE
     }
 
-    /// Reads the figures from the table. If the caller passes a `backlog`, the backlog is not read again. If a part
-    /// could not be read, its error text is returned with the figures.
-    ///
-    /// # Errors
-    /// Fails if the counts of WAITING, FAILED and DEAD events cannot be read.
+    /// Reads the figures that go with the `unfinished` counts. If the caller passes a `backlog`, the backlog is not read
+    /// again. If a part could not be read, its error text is returned with the figures.
     pub(crate) fn gather(
         outbox: &mut Outbox,
+        unfinished: Unfinished,
         backlog: Option<Result<Backlog>>,
-    ) -> Result<(Self, Option<String>)> {
-        let unfinished = outbox.unfinished()?;
-        let (backlog, blocked) = if unfinished == Unfinished::NONE {
+    ) -> (Self, Option<String>) {
+        let (backlog, blocked) = if is_quiet(unfinished, backlog.iter().flatten().next()) {
             let no_keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
             (backlog.unwrap_or(Ok(Backlog::default())), Ok(no_keys))
         } else {
@@ -74,16 +71,18 @@ impl Figures {
             snapshots,
             alerts: Vec::new(),
         };
-        Ok((figures, problem))
+        (figures, problem)
     }
 
     /// Fills in the alerts. If their facts cannot be read, this adds the alerts that follow from the other figures, and
     /// returns the error's text.
     pub(super) fn add_alerts(&mut self, outbox: &mut Outbox) -> Option<String> {
         let settings = outbox.config.clone();
+        // A scheduled event is neither late nor refused, so the alerts need not read any.
+        let is_quiet = is_quiet(self.unfinished, self.backlog.as_ref());
         let mut seen = Observation {
             late_after: alerts::usually_late_after(&settings),
-            counts: Some(self.unfinished),
+            counts: Some(if is_quiet { Unfinished::NONE } else { self.unfinished }),
             backlog: self.backlog.clone(),
             sources: Some(self.sources.clone()),
             ..Observation::default()
@@ -94,4 +93,9 @@ impl Figures {
         self.alerts.retain(|alert| alert.item != item::SOURCE);
         read.err().map(|error| error.to_string())
     }
+}
+
+/// Returns true if each of the counted events is scheduled for later. No key is blocked then, and no event is late.
+fn is_quiet(counts: Unfinished, backlog: Option<&Backlog>) -> bool {
+    counts == Unfinished { waiting: backlog.map_or(0, |backlog| backlog.scheduled), ..Unfinished::NONE }
 }

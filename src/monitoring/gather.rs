@@ -4,6 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
+use super::counter::Counter;
 use super::figures::Figures;
 use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
@@ -40,7 +41,8 @@ const DEAD_READ: u64 = 20;
 /// Fails if the operating system cannot start a thread.
 pub(super) fn start(shared: &SharedNumbers, mut outbox: Outbox, stop: Stop) -> std::io::Result<()> {
     let shared = shared.clone();
-    let mut reader = TableReader { shared: shared.clone(), pause_ends: Instant::now() };
+    let mut reader =
+        TableReader { shared: shared.clone(), counter: Counter::default(), pause_ends: Instant::now() };
     let path = outbox.config.metrics_file.clone();
 
     thread::Builder::new().name("outboxd-watch".into()).spawn(move || {
@@ -87,6 +89,7 @@ fn pause(outbox: &mut Outbox, stop: &Stop) {
 /// Reads the table into the shared numbers.
 struct TableReader {
     shared: SharedNumbers,
+    counter: Counter,
     /// The table is not read again before this moment.
     pause_ends: Instant,
 }
@@ -103,10 +106,11 @@ impl TableReader {
 
         let began = Instant::now();
         let mut events = 0;
-        match Figures::gather(outbox, None) {
-            Ok((mut figures, problem)) => {
+        match self.counter.count(outbox) {
+            Ok((unfinished, backlog)) => {
+                let (mut figures, problem) = Figures::gather(outbox, unfinished, backlog.map(Ok));
                 let problem = figures.add_alerts(outbox).or(problem);
-                let Unfinished { waiting, failed, dead } = figures.unfinished;
+                let Unfinished { waiting, failed, dead } = unfinished;
                 events = waiting + failed + dead;
                 let cause = dead_cause(outbox, dead);
                 // The groups of failed events only explain the counts, so the page omits them if they cannot be read.

@@ -3,6 +3,7 @@
 //! The numbers come from the relay's observer callback and from a separate database session. Monitoring can delay the
 //! relay only briefly, while another thread holds the lock on the numbers.
 
+mod counter;
 mod failures;
 mod figures;
 pub(crate) mod file;

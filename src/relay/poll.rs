@@ -80,7 +80,7 @@ impl<T: Store, B: Connector, E: Environment<T, B>> Poll<'_, T, B, E> {
         let mut next_poll = clock::now();
         self.engine.report.logs = LogScope::Summaries;
         self.engine.limits = RunLimits::default();
-        self.walk.begin_polling();
+        self.walk.begin_polling(self.engine.config.interval);
 
         while !stop.requested() {
             let checked = first_confirm.before_tick(self.engine, stop);

@@ -69,6 +69,8 @@ pub(super) struct Walk {
     /// True if the caller expects a drain to find every due event, as `once` does. The sweep and the search by due time
     /// then run without pauses.
     is_thorough: bool,
+    /// The time between two polls.
+    interval: Duration,
     /// True if the next drain runs between two polls. Such a drain only continues the searches that were
     /// paused (see [`Walk::deferred_until`]).
     is_between_polls: bool,
@@ -107,6 +109,7 @@ impl Walk {
             keys: WaitingKeys::new(),
             newest: Newest::new(),
             is_thorough: false,
+            interval: Duration::ZERO,
             is_between_polls: false,
             was_slow: false,
             nudge_ends: clock::now(),
@@ -118,8 +121,9 @@ impl Walk {
     }
 
     /// Prepares the walk for a relay that polls, and whose searches therefore pause to spare the database.
-    pub(super) fn begin_polling(&mut self) {
+    pub(super) fn begin_polling(&mut self, interval: Duration) {
         self.is_thorough = false;
+        self.interval = interval;
     }
 
     /// Prepares the walk for drains that must find every due event, as those of `once` must.
@@ -207,7 +211,7 @@ impl Walk {
         if self.is_thorough || self.unsettled.get() > 0 {
             self.passes.expect_events();
         }
-        self.passes.begin_full();
+        self.passes.begin_full(self.interval);
 
         self.keys.forget_missed();
         self.sweeps.cancel();

@@ -233,7 +233,7 @@ fn inspect_table(relay: &mut Relay, trouble: Option<&Trouble>, run: &Mutex<RunSu
 
 /// Records the figures for the metrics file. `backlog` saves a query if the run has already read it.
 fn gather_figures(outbox: &mut Outbox, backlog: Option<Result<Backlog>>, run: &Mutex<RunSummary>) {
-    match Figures::gather(outbox, backlog) {
+    match outbox.unfinished().map(|unfinished| Figures::gather(outbox, unfinished, backlog)) {
         Ok((figures, _)) => lock(run).figures = Some(figures),
         Err(error) => log::warn!("reading the backlog for metrics_file failed: {error}"),
     }

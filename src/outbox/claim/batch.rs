@@ -103,9 +103,13 @@ pub(crate) enum ClaimScope {
 
 /// The unfinished events that the table probably holds. The fewer a claim expects, the cheaper is its first statement
 /// (`steps.rs`). A wrong guess costs only time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Expected {
     Nothing,
+    /// Each event waits for its due time, and there are so few that a claim reads them all.
+    FewScheduled,
+    /// Each event waits for its due time, and there are so many that a claim skips them by an index.
+    ManyScheduled,
     /// The table holds at most a few events, which can all be sent.
     Few,
     Unknown,
@@ -147,6 +151,8 @@ impl Head {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SpanSummary {
     pub(crate) rows: usize,
+    /// The number of those rows that are scheduled or in back-off.
+    pub(crate) scheduled_rows: usize,
     /// True if the claim has looked up the due rows first, and has left the many scheduled ones out of its span.
     pub(crate) skips_scheduled: bool,
     pub(crate) last_id: Option<i64>,
@@ -218,6 +224,8 @@ pub(crate) struct Batch {
     pub(crate) left: Vec<LeftEvent>,
     /// The id of the last row that the claim looked at, if a limit stopped the claim before the end of the table.
     pub(crate) more_after: Option<i64>,
+    /// True if the claim has ended with its question, which has shown that no event can be due.
+    pub(crate) was_idle: bool,
     pub(crate) span: SpanSummary,
     /// The number of rows that the claim read and could not take. This is zero for a claim that is full.
     pub(crate) wasted_rows: usize,

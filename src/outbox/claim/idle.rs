@@ -1,15 +1,26 @@
-//! Asks in one round trip whether the table is still without unfinished events, so that an idle poll needs no claim.
+//! Asks in one round trip whether an event could be due, so that an idle poll needs no claim.
 //! This file locks no rows, and leaves no transaction open.
 
 use postgres::Client;
 use postgres::error::Severity;
 
-use crate::config::Database;
+use crate::config::{Database, Settings};
 use crate::error::Result;
 use crate::outbox::connect::failure::{failure, outdated};
 use crate::outbox::sql::{self, Capabilities, Prepared, Statements, Step};
 
 use super::WHAT;
+use super::batch::Expected;
+
+/// Returns the query that finds a row if the table no longer holds only the `expected` events.
+pub(super) fn question(sql: &Statements, config: &Settings, expected: Expected) -> String {
+    let text = match expected {
+        Expected::FewScheduled => sql::idle::COULD_BE_DUE_AMONG_FEW,
+        Expected::ManyScheduled if sql.capabilities.has_due_indexes => sql::idle::COULD_BE_DUE_AMONG_MANY,
+        _ => sql::idle::HAS_UNFINISHED,
+    };
+    sql.with(text, &[("counts_attempted", &config.max_age.is_some().to_string())])
+}
 
 /// The facts about one session that decide which statements its idle polls need.
 #[derive(Clone, Copy, Default)]
@@ -25,12 +36,12 @@ impl IdlePolls {
     pub(in crate::outbox) fn new(database: &Database, capabilities: Capabilities) -> Self {
         // Without a unique index on id, the plan may need the disabled sort, whose high cost causes JIT compilation.
         let may_cause_jit = capabilities.loose_ids;
-        // A row security policy may compare times, and must show the poll the same rows as a claim.
+        // A question and a row security policy may compare times, and must see the same rows as a claim.
         let has_time_zone = database.time_zone.is_some();
         Self { needs_guards: may_cause_jit || has_time_zone, may_update: false }
     }
 
-    /// Returns true if no event is unfinished. A statement that fails yields false, so that the relay tries a claim.
+    /// Returns true if the `question` finds no row. A statement that fails yields false, so that the relay tries a claim.
     /// A claim has a longer timeout than this check, and reports the error if it occurs again.
     ///
     /// # Errors
@@ -40,8 +51,9 @@ impl IdlePolls {
         client: &mut Client,
         prepared: &mut Prepared,
         sql: &Statements,
+        question: String,
     ) -> Result<bool> {
-        match prepared.run_together(client, self.steps(sql)) {
+        match prepared.run_together(client, self.steps(sql, question)) {
             Ok(rows) => {
                 self.may_update = true;
                 // The rows of EXPLAIN have no such column.
@@ -55,7 +67,7 @@ impl IdlePolls {
         }
     }
 
-    fn steps(self, sql: &Statements) -> Vec<Step> {
+    fn steps(self, sql: &Statements, question: String) -> Vec<Step> {
         let mut steps = vec![Step::Text(sql::idle::SETTINGS.into())];
         if !self.may_update || self.needs_guards {
             steps.push(Step::Text(sql.of(sql::idle::GUARDS)));
@@ -63,7 +75,7 @@ impl IdlePolls {
         if !self.may_update {
             steps.push(Step::Explain(sql.of("{empty_update}")));
         }
-        steps.push(Step::OfEachPoll(sql.of(sql::idle::HAS_UNFINISHED)));
+        steps.push(Step::OfEachPoll(question));
         steps
     }
 }

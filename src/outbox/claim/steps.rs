@@ -3,7 +3,7 @@
 //! A claim finds its rows with a search, whose planning costs the server more than all else that an ordinary poll does.
 //! So a claim that expects few events lists the first unfinished ids as it begins. An empty list ends the claim, and
 //! the rows of a short list are locked directly. The later steps are the same, so the list has no say in what may be
-//! sent. A claim that expects no event asks whether there is one before it even opens its transaction.
+//! sent. A claim that expects no due event asks whether there could be one before it even opens its transaction.
 //!
 //! This file reaches the database only through [`ClaimQueries`], so the simulation runs the same steps on its model.
 
@@ -26,9 +26,9 @@ const MANY_ROWS: usize = 256;
 /// The statements that a claim runs. `queries.rs` sends them to PostgreSQL, and the simulation answers them from its
 /// model.
 pub(crate) trait ClaimQueries {
-    /// Returns true if the table certainly has no unfinished event, without opening a transaction. The time is the
-    /// server's, without the round trip.
-    fn is_idle(&mut self) -> Result<Timed<bool>>;
+    /// Returns true if no event can be due, without opening a transaction. The `expected` events choose the question. The
+    /// time is the server's, without the round trip.
+    fn is_idle(&mut self, expected: Expected) -> Result<Timed<bool>>;
     /// Opens the claim's transaction.
     fn begin(&mut self) -> Result<()>;
     /// Opens the claim's transaction, and in the same round trip lists the first [`FEW_EVENTS`] unfinished ids in their
@@ -66,7 +66,7 @@ impl<T> LockedRows<T> {
 /// Runs the steps of a claim. The transaction stays open if the batch has events, and ends if it has none.
 pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
     if search.finds_table_idle(queries)? {
-        return Ok(search.batch);
+        return Ok(Batch { was_idle: true, ..search.batch });
     }
 
     // Lock due rows with `for no key update skip locked`, within the row and byte limits. See `sql::claim::SEARCH`.
@@ -110,12 +110,13 @@ impl Search {
         }
     }
 
-    /// Returns true if the claim expects no unfinished event, and the server quickly confirms that.
+    /// Returns true if the claim expects no due event, and the server quickly confirms that.
     fn finds_table_idle(&self, queries: &mut impl ClaimQueries) -> Result<bool> {
-        if !matches!(self.scope, ClaimScope::Span { expected: Expected::Nothing, .. }) {
+        let ClaimScope::Span { expected, .. } = self.scope else { return Ok(false) };
+        if matches!(expected, Expected::Few | Expected::Unknown) {
             return Ok(false);
         }
-        let Timed { value: is_idle, took } = queries.is_idle()?;
+        let Timed { value: is_idle, took } = queries.is_idle(expected)?;
         // A slow answer may have stepped over many dead rows. Only a search tells the relay to skip those at
         // its next polls.
         Ok(is_idle && took < CHEAP_TIME)
@@ -320,7 +321,7 @@ mod tests {
     }
 
     impl ClaimQueries for Table {
-        fn is_idle(&mut self) -> Result<Timed<bool>> {
+        fn is_idle(&mut self, _: Expected) -> Result<Timed<bool>> {
             self.statements.push("ask");
             Ok(Timed { value: self.ids.is_empty(), took: self.listing })
         }
@@ -404,10 +405,14 @@ mod tests {
             ("still idle", Expected::Nothing, 0, quick, &["ask"]),
             ("no longer idle", Expected::Nothing, 1, quick, &["ask", "list", "lock"]),
             ("idle among dead rows", Expected::Nothing, 0, CHEAP_TIME, &["ask", "list", "search"]),
+            ("still scheduled", Expected::FewScheduled, 0, quick, &["ask"]),
+            ("due among few", Expected::FewScheduled, 1, quick, &["ask", "search"]),
+            ("due among many", Expected::ManyScheduled, 1, quick, &["ask", "search"]),
+            ("scheduled among dead rows", Expected::ManyScheduled, 0, CHEAP_TIME, &["ask", "search"]),
         ] {
             let (statements, batch) = poll(expected, rows, listing);
             assert_eq!(statements, wanted, "{name}");
-            assert_eq!(batch.events.len(), rows, "{name}");
+            assert_eq!((batch.events.len(), batch.was_idle), (rows, wanted == ["ask"]), "{name}");
         }
     }
 

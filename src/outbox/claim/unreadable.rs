@@ -23,7 +23,7 @@ use crate::outbox::table::ids::RENUMBER;
 /// This advice is stored in a row, so it has none of this process's flags.
 const ADVANCE: &str = "run outboxd init, which advances the sequence";
 
-use super::batch::{Batch, ClaimScope, LeftEvent, NotClaimedReason};
+use super::batch::{Batch, ClaimScope, Expected, LeftEvent, NotClaimedReason};
 use super::fetch::lossy;
 use super::order::{Locked, UnfinishedRow};
 use super::queries::{PostgresQueries, Reads, locked_reader};
@@ -109,8 +109,8 @@ impl BisectingQueries<'_> {
 }
 
 impl ClaimQueries for BisectingQueries<'_> {
-    fn is_idle(&mut self) -> Result<Timed<bool>> {
-        self.queries.is_idle()
+    fn is_idle(&mut self, expected: Expected) -> Result<Timed<bool>> {
+        self.queries.is_idle(expected)
     }
 
     fn begin(&mut self) -> Result<()> {

@@ -236,6 +236,14 @@ pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
     Ok(is_indexed && query.row(outbox)?.get("are_many")?)
 }
 
+/// Returns true if the indexes show that every unfinished event is scheduled for later, and that no event is DEAD.
+pub(crate) fn are_all_scheduled(outbox: &mut Outbox) -> Result<bool> {
+    let statement = sql::with_parts(sql::scheduled::ARE_ALL).replace("{counts_attempted}", "true");
+    let query = Query::new("looking for scheduled events", statement, values![]);
+    let is_indexed = outbox.capabilities()?.has_due_indexes;
+    Ok(is_indexed && query.row(outbox)?.get("are_all")?)
+}
+
 /// Returns true if one of the table's oldest rows was published, expired or skipped at least `age` ago.
 pub(crate) fn has_finished_before(outbox: &mut Outbox, age: Duration) -> Result<bool> {
     let parameters = values![age = sql::seconds(age), began = outbox.now()?, rows_max = OLDEST_ROWS];

@@ -16,8 +16,8 @@ use crate::outbox::claim::batch::SpanSummary;
 use crate::outbox::claim::order::{Locked, UnfinishedRow};
 use crate::outbox::claim::steps::{ClaimQueries, LockedRows};
 use crate::outbox::claim::{
-    ClaimRequest, ClaimScope, DestinationText, ExcludedRows, FEW_EVENTS, Head, LeftEvent, NotClaimedReason,
-    SPAN_MAX,
+    ClaimRequest, ClaimScope, DestinationText, ExcludedRows, Expected, FEW_EVENTS, Head, LeftEvent,
+    NotClaimedReason, SPAN_MAX,
 };
 
 pub(super) struct ModelQueries<'a, 'y> {
@@ -76,6 +76,7 @@ impl ModelQueries<'_, '_> {
             let is_early = row.is_early(config, rows.now, drain_age);
             summary.first_early = summary.first_early.or(is_early.then_some(row.id));
             summary.last_id = Some(row.id);
+            summary.scheduled_rows += usize::from(!is_early && !row.is_due(config, rows.now, drain_age));
             summary.rows = most.min(summary.rows + if waits { rows.weight } else { 1 });
             if summary.rows == most {
                 break;
@@ -128,8 +129,16 @@ impl ModelQueries<'_, '_> {
 }
 
 impl ClaimQueries for ModelQueries<'_, '_> {
-    fn is_idle(&mut self) -> Result<Timed<bool>> {
-        let is_idle = self.round_trip(|rows| !rows.rows.iter().any(ModelRow::is_unfinished))?;
+    fn is_idle(&mut self, expected: Expected) -> Result<Timed<bool>> {
+        let counts_attempted = self.wire.config.max_age.is_some();
+        let is_found = |row: &ModelRow, now: u64| {
+            expected == Expected::Nothing
+                || row.available_at.is_none_or(|at| at <= now)
+                || row.expired_at.is_some_and(|at| at <= now)
+                || counts_attempted && (row.fail_count > 0 || row.last_retried_at.is_some())
+        };
+        let is_idle = self
+            .round_trip(|rows| !rows.rows.iter().any(|row| row.is_unfinished() && is_found(row, rows.now)))?;
         Ok(Timed { value: is_idle, took: self.time_of_search(&self.request.scope, &SpanSummary::default()) })
     }
 

@@ -2,14 +2,20 @@
 //!
 //! Normally a pass begins at the first row, and no other search is needed. If it reads many rows that cannot be sent,
 //! later passes begin at the recently inserted rows. Every pass reaches the table's end, unless its drain ends early.
+//!
+//! If a pass has found only events that wait for their due time, the next passes only ask whether one could be due.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::outbox::claim::{Batch, ClaimScope, Expected, FEW_EVENTS, ScanKind};
 
 use super::scan::Scan;
 use super::{COMMIT_DELAY, START};
+
+/// Beside scheduled events, a pass searches at least this often. The search finds what the question cannot, such as an
+/// event that is due early because the clock was set back.
+const SEARCH_EVERY: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct Passes {
@@ -19,9 +25,11 @@ pub(super) struct Passes {
     /// True if a pass from the first row has to follow the running one. That one is not dropped, because a pass that
     /// kept starting over would never reach the events behind the paused ones.
     wants_revisit: bool,
-    /// The events that the next pass expects. Usually the last pass has read the whole table, and has found no row, or
-    /// a few that it could all send.
+    /// The events that the next pass expects. Usually the last pass has read the whole table, and has found no row, only
+    /// scheduled ones, or a few that it could all send.
     expected: Expected,
+    /// The beginning of the last pass that did not end with its question.
+    searched_at: Instant,
     new_ids: NewIds,
 }
 
@@ -32,6 +40,7 @@ impl Passes {
             uses_full_passes: true,
             wants_revisit: false,
             expected: Expected::Unknown,
+            searched_at: clock::now(),
             new_ids: NewIds::after(START),
         }
     }
@@ -63,7 +72,10 @@ impl Passes {
 
     /// Lets the next pass begin with a claim, without first asking whether the table is still idle.
     pub(super) fn expect_events(&mut self) {
-        self.expected = self.expected.max(Expected::Few);
+        self.expected = match self.expected {
+            Expected::Nothing | Expected::Few => Expected::Few,
+            Expected::FewScheduled | Expected::ManyScheduled | Expected::Unknown => Expected::Unknown,
+        };
     }
 
     /// Asks for a pass from the first row, after the running one.
@@ -78,8 +90,12 @@ impl Passes {
         self.expect_events();
     }
 
-    /// Begins a pass at the first row.
-    pub(super) fn begin_full(&mut self) {
+    /// Begins a pass at the first row. The next pass may not come until `interval` has passed.
+    pub(super) fn begin_full(&mut self, interval: Duration) {
+        let is_beside_scheduled = matches!(self.expected, Expected::FewScheduled | Expected::ManyScheduled);
+        if is_beside_scheduled && clock::since(self.searched_at) > SEARCH_EVERY.saturating_sub(interval) {
+            self.expect_events();
+        }
         let mut pass = Scan::new(ScanKind::Pass, START);
         pass.expected = self.expected;
         self.running = Some(pass);
@@ -100,15 +116,12 @@ impl Passes {
     /// which the pass began.
     pub(super) fn record(&mut self, batch: &Batch) -> Option<Instant> {
         let pass = self.running.as_mut()?;
-        let has_read_all =
-            pass.position == START && batch.more_after.is_none() && !batch.span.skips_scheduled;
-        let has_taken_all = batch.span.rows < FEW_EVENTS && batch.span.rows == batch.events.len();
+        let is_first_claim = pass.position == START;
         pass.record(batch);
-        self.expected = match has_read_all && has_taken_all && pass.was_cheap() {
-            true if batch.events.is_empty() => Expected::Nothing,
-            true => Expected::Few,
-            false => Expected::Unknown,
-        };
+        if !batch.was_idle {
+            self.expected = expected_after(pass, batch, is_first_claim);
+            self.searched_at = pass.began;
+        }
         if batch.more_after.is_some() {
             return None;
         }
@@ -132,6 +145,23 @@ impl Passes {
         if first.id <= self.new_ids.after {
             self.new_ids = NewIds::after(first.id.saturating_sub(1));
         }
+    }
+}
+
+/// Returns the events that the next pass should expect, now that `pass` has recorded the claim of `batch`.
+fn expected_after(pass: &Scan, batch: &Batch, is_first_claim: bool) -> Expected {
+    if pass.start != START || batch.more_after.is_some() || !pass.was_cheap() {
+        return Expected::Unknown;
+    }
+    let rows = batch.span.rows;
+    let has_seen_all = is_first_claim && !batch.span.skips_scheduled;
+    if has_seen_all && rows < FEW_EVENTS && rows == batch.events.len() {
+        return if rows == 0 { Expected::Nothing } else { Expected::Few };
+    }
+    match pass.has_only_scheduled {
+        true if batch.span.skips_scheduled => Expected::ManyScheduled,
+        true => Expected::FewScheduled,
+        false => Expected::Unknown,
     }
 }
 

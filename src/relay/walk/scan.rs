@@ -45,6 +45,8 @@ pub(super) struct Scan {
     is_amid_backlog: bool,
     /// The events that the next claim expects. They are known only for the first claim of a pass over the whole table.
     pub(super) expected: Expected,
+    /// True while each row that the scan has read is scheduled or in back-off.
+    pub(super) has_only_scheduled: bool,
 }
 
 impl Scan {
@@ -59,6 +61,7 @@ impl Scan {
             first_left: None,
             is_amid_backlog: false,
             expected: Expected::Unknown,
+            has_only_scheduled: true,
         }
     }
 
@@ -94,6 +97,7 @@ impl Scan {
 
         self.position = position;
         self.expected = Expected::Unknown;
+        self.has_only_scheduled &= batch.events.is_empty() && batch.span.scheduled_rows == batch.span.rows;
         self.wasted_rows += batch.wasted_rows;
         self.wasted_time += batch.span.took.saturating_sub(time_for(batch.events.len()));
     }

@@ -8,7 +8,7 @@ use super::ordinary_day::{Day, IDLE, LIST, LOCK};
 use crate::harness::{Pooler, wait_until};
 use crate::world::{DEADLINE, temp_path};
 
-const SETTINGS: &str = "set transaction isolation level read committed;\n\
+pub const SETTINGS: &str = "set transaction isolation level read committed;\n\
     set local statement_timeout = '2s';\nset local enable_sort = off;\n";
 const GUARDS: &str = "set local jit = off;\nset local time zone default;\n";
 const SOURCE: &str =
@@ -23,7 +23,7 @@ fn round_trips(day: &Day) -> Vec<String> {
 }
 
 /// Waits for round trips in a row that begin with these texts, and returns them.
-fn wait_for_round_trips(day: &Day, beginnings: &[&str]) -> Vec<String> {
+pub fn wait_for_round_trips(day: &Day, beginnings: &[&str]) -> Vec<String> {
     let fits = |texts: &&[String]| texts.iter().zip(beginnings).all(|(text, it)| text.starts_with(it));
     wait_until(&format!("the relay sends {beginnings:?}"), DEADLINE, || {
         round_trips(day).windows(beginnings.len()).find(fits).map(Vec::from)
@@ -145,7 +145,7 @@ fn an_idle_poll_that_times_out_is_followed_by_a_claim_and_is_no_outage() {
 }
 
 #[test]
-fn a_wake_up_and_a_poll_beside_a_scheduled_event_do_not_ask_whether_the_table_is_idle() {
+fn a_wake_up_and_a_poll_beside_a_blocked_event_do_not_ask_whether_the_table_is_idle() {
     let mut day = Day::new();
     assert_eq!(day.world.outboxd(&["init", "--notify"]).code, Some(0));
     let relay = day.world.start(&["--listen", "--interval", "1h"]);
@@ -154,7 +154,8 @@ fn a_wake_up_and_a_poll_beside_a_scheduled_event_do_not_ask_whether_the_table_is
     assert_eq!(day.count(IDLE), 0);
     drop(relay);
 
-    day.world.insert_with(&day.queue, "{}", "available_at", "now() + interval '1 day'");
+    day.world.insert_with(&day.queue, "{}", "ordering_key, available_at", "'k', now() + interval '1 day'");
+    day.world.insert_with(&day.queue, "{}", "ordering_key", "'k'");
     let _relay = day.start();
     day.idle();
     assert_eq!(day.count(IDLE), 0);
@@ -200,9 +201,9 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_metrics_read_the_backlog_only_if_an_event_is_unfinished_or_dead() {
+    fn the_metrics_read_the_backlog_only_if_an_event_is_dead_or_unfinished_and_no_reminder() {
         let of_backlog = ["outboxd_judged as", "refused as materialized", "as strays"];
-        for (status, is_read) in [("SKIPPED", false), ("WAITING", true), ("DEAD", true)] {
+        for (status, is_read) in [("SKIPPED", false), ("WAITING", false), ("FAILED", true), ("DEAD", true)] {
             let mut day = Day::new();
             day.world.insert_with(
                 &day.queue,

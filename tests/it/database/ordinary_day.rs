@@ -182,9 +182,10 @@ fn polls_do_not_keep_locking_the_events_behind_a_dead_one() {
 }
 
 #[test]
-fn beside_one_scheduled_event_the_search_is_prepared_within_a_few_polls() {
+fn beside_one_blocked_event_the_search_is_prepared_within_a_few_polls() {
     let mut day = Day::new();
-    day.world.insert_with(&day.queue, "{}", "available_at", "now() + interval '1 day'");
+    day.world.insert_with(&day.queue, "{}", "ordering_key, status", "'k', 'DEAD'");
+    day.world.insert_with(&day.queue, "{}", "ordering_key", "'k'");
     let _relay = day.start();
     let is_prepared = wait_until("the relay searches", DEADLINE, || {
         let log = day.log();
@@ -193,16 +194,6 @@ fn beside_one_scheduled_event_the_search_is_prepared_within_a_few_polls() {
         searches.get(..8).map(|first| first.iter().any(|line| !line.contains("<unnamed>")))
     });
     assert!(is_prepared);
-}
-
-#[test]
-fn beside_many_scheduled_events_a_poll_does_not_expect_few() {
-    let mut day = Day::new();
-    day.world.insert_many(&day.queue, 2000);
-    day.world.sql("update event_outbox set available_at = now() + interval '1 day'");
-    let _relay = day.start();
-    day.idle();
-    assert_eq!(day.count(LIST), 0);
 }
 
 /// These tests take several seconds each.

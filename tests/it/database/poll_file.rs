@@ -100,7 +100,7 @@ fn the_manual_has_the_statements_that_a_poll_sends() {
         ("After a short list of ids, the claim locks the due events among them.", few),
         (
             "The claim searches instead after a long or slow list, or if the last poll has left an event in the table.\n\
-             -- One scheduled, blocked or young event is enough for that.\n\
+             -- One blocked or young event is enough for that. Beside scheduled events, a poll first asks whether one could be due.\n\
              -- With or without a search, a claim that has locked events with ordering keys then checks their order.",
             many,
         ),

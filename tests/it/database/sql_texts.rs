@@ -24,6 +24,7 @@ const SAMPLES: Texts = &[
     ("claimed", "select from event_outbox where {found}"),
     ("column", "payload"),
     ("condition", "n > 0"),
+    ("counts_attempted", "true"),
     ("created_at_rounding", "0.5"),
     ("cutoff", "inbox::cutoff"),
     ("default", "'NEW'"),

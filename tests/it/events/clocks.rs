@@ -2,11 +2,19 @@
 
 use serde_json::{Value, json};
 
+use crate::database::sql_texts::filled;
 use crate::operating::json;
 use crate::world::World;
 
 const ZONELESS: &str = "alter table event_outbox alter created_at type timestamp, \
     alter last_retried_at type timestamp, alter available_at type timestamp";
+
+/// Returns a time zone whose summer time ends in half an hour.
+pub fn zone_before_the_end_of_summer_time(world: &mut World) -> String {
+    let sql = "select format('AAA0BBB,%s,%s/%s', (day + 180) % 365, day, to_char(at, 'HH24:MI')) \
+        from timezone('UTC', now() + '90 min') as at, cast(extract(doy from at) - 1 as int) as day";
+    world.client.query_one(sql, &[]).unwrap().get(0)
+}
 
 fn state(world: &World, id: i64, zone: &str) -> Value {
     json(world, &["show", &format!("row:{id}"), "--min-age", "10m", "--time-zone", zone])["due"]["state"]
@@ -29,10 +37,7 @@ fn once_reports_an_event_dated_slightly_ahead_and_the_event_held_back_behind_it(
 #[test]
 fn a_back_off_ends_on_time_when_daylight_saving_time_is_about_to_end() {
     let mut world = World::new();
-    // A zone whose summer time ends in half an hour.
-    let sql = "select format('AAA0BBB,%s,%s/%s', (day + 180) % 365, day, to_char(at, 'HH24:MI')) \
-        from timezone('UTC', now() + '90 min') as at, cast(extract(doy from at) - 1 as int) as day";
-    let zone: String = world.client.query_one(sql, &[]).unwrap().get(0);
+    let zone = zone_before_the_end_of_summer_time(&mut world);
     world.sql(&format!("{ZONELESS}; set timezone = '{zone}'"));
     let id = world.insert_with("nobody.there", "{}", "created_at", "now()");
     for (backoff, code, failures) in [("10ms", 75, 1), ("10m", 75, 2), ("10m", 0, 2)] {
@@ -50,6 +55,28 @@ fn events_dated_in_the_future_do_not_stop_a_purge() {
     world.sql("update event_outbox set created_at = now() + '1 year'");
     world.insert_with("t", "{}", "status, created_at, available_at", "'SKIPPED', 'infinity', '2020-01-01'");
     assert_eq!(json(&world, &["purge", "--older-than", "1d"])["changed"], json!(1));
+}
+
+/// Each event of a key waits for `min_age`, unless a later event of the key could expire meanwhile.
+#[test]
+fn beside_an_old_snapshot_the_search_for_short_lived_events_leaves_the_older_dead_rows_alone() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let mut report = world.database.connect();
+    report.batch_execute("begin isolation level repeatable read; select 1").unwrap();
+    world.insert_many(&queue, 20_000);
+    world.sql("update event_outbox set status = 'PUBLISHED'");
+    let young = world.insert_with(&queue, "{}", "ordering_key", "'k'");
+    assert_eq!(state(&world, young, "UTC"), "young");
+    world.insert_with(&queue, "{}", "ordering_key, expired_at", "'k', now() + interval '9 min'");
+    assert_eq!(state(&world, young, "UTC"), "due");
+
+    let keys = filled("{short_lived_keys}", "due", &[]).text.replace("\0life_min float8\0", "600");
+    world.sql("select pg_stat_force_next_flush()");
+    world.sql(&format!("begin; set local enable_sort = off; set local enable_seqscan = off; {keys}"));
+    let sql = "select pg_stat_get_xact_tuples_returned('event_outbox_unfinished'::regclass)";
+    let entries: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+    assert!((1..6000).contains(&entries), "{entries} entries");
 }
 
 /// This test runs the program many times.

@@ -3,7 +3,7 @@
 
 pub mod append;
 mod blank;
-mod clocks;
+pub mod clocks;
 mod consumers;
 mod due;
 mod erasing;
