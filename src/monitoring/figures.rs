@@ -36,8 +36,8 @@ impl Figures {
         self.looked.elapsed() > STALE
     }
 
-    /// Reads the figures that go with the `unfinished` counts. If the caller passes a `backlog`, the backlog is not read
-    /// again. If a part could not be read, its error text is returned with the figures.
+    /// Reads the figures that go with the `unfinished` counts. If the caller passes a `backlog`, the backlog is not
+    /// read again. If a part could not be read, its error text is returned with the figures.
     pub(crate) fn gather(
         outbox: &mut Outbox,
         unfinished: Unfinished,

@@ -41,8 +41,8 @@ impl IdlePolls {
         Self { needs_guards: may_cause_jit || has_time_zone, may_update: false }
     }
 
-    /// Returns true if the `question` finds no row. A statement that fails yields false, so that the relay tries a claim.
-    /// A claim has a longer timeout than this check, and reports the error if it occurs again.
+    /// Returns true if the `question` finds no row. A statement that fails yields false, so that the relay tries a
+    /// claim. A claim has a longer timeout than this check, and reports the error if it occurs again.
     ///
     /// # Errors
     /// Fails if the session is unusable.

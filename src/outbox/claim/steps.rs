@@ -26,8 +26,8 @@ const MANY_ROWS: usize = 256;
 /// The statements that a claim runs. `queries.rs` sends them to PostgreSQL, and the simulation answers them from its
 /// model.
 pub(crate) trait ClaimQueries {
-    /// Returns true if no event can be due, without opening a transaction. The `expected` events choose the question. The
-    /// time is the server's, without the round trip.
+    /// Returns true if no event can be due, without opening a transaction. The `expected` events choose the question.
+    /// The time is the server's, without the round trip.
     fn is_idle(&mut self, expected: Expected) -> Result<Timed<bool>>;
     /// Opens the claim's transaction.
     fn begin(&mut self) -> Result<()>;

@@ -25,8 +25,8 @@ pub(super) struct Passes {
     /// True if a pass from the first row has to follow the running one. That one is not dropped, because a pass that
     /// kept starting over would never reach the events behind the paused ones.
     wants_revisit: bool,
-    /// The events that the next pass expects. Usually the last pass has read the whole table, and has found no row, only
-    /// scheduled ones, or a few that it could all send.
+    /// The events that the next pass expects. Usually the last pass has read the whole table, and has found no row,
+    /// only scheduled ones, or a few that it could all send.
     expected: Expected,
     /// The beginning of the last pass that did not end with its question.
     searched_at: Instant,
