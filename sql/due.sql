@@ -80,22 +80,11 @@ end
 -- part: short_lived_keys
 -- Lists the ordering keys that have an event with a short life, among the newest 1,000 unfinished events. The server
 -- runs this query only for a statement that meets a new event with a key, and then only once.
--- The query goes back at most 5,000 ids, because beside an old snapshot it would step over every event published since.
 -- Index: the partial index on the ids of unfinished rows.
 -- $life_min float8: in seconds
 select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at
-    from {table}
-    where status in ('WAITING', 'FAILED') and id >= (
-        select greatest(id::numeric - 5000, -9223372036854775808)::int8
-        from {table}
-        where status in ('WAITING', 'FAILED') and id is not null
-        order by id desc
-        limit 1
-    )
-    order by id desc
-    limit 1000
+    select ordering_key, created_at, expired_at from {table} where status in ('WAITING', 'FAILED') order by id desc limit 1000
 ) as newest
 where {has_key} and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)
 

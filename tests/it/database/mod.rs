@@ -28,7 +28,7 @@ mod restore;
 mod scheduled;
 mod settling;
 mod slow;
-pub mod sql_texts;
+mod sql_texts;
 mod statements;
 mod tls;
 mod zones;

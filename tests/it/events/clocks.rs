@@ -2,7 +2,6 @@
 
 use serde_json::{Value, json};
 
-use crate::database::sql_texts::filled;
 use crate::operating::json;
 use crate::world::World;
 
@@ -57,26 +56,17 @@ fn events_dated_in_the_future_do_not_stop_a_purge() {
     assert_eq!(json(&world, &["purge", "--older-than", "1d"])["changed"], json!(1));
 }
 
-/// Each event of a key waits for `min_age`, unless a later event of the key could expire meanwhile.
+/// The finished rows make a gap in the ids, as a batch or a sequence with a large step does.
 #[test]
-fn beside_an_old_snapshot_the_search_for_short_lived_events_leaves_the_older_dead_rows_alone() {
+fn a_short_lived_event_ends_the_wait_of_its_key_however_far_the_ids_have_moved_on() {
     let mut world = World::new();
-    let queue = world.queue();
-    let mut report = world.database.connect();
-    report.batch_execute("begin isolation level repeatable read; select 1").unwrap();
-    world.insert_many(&queue, 20_000);
-    world.sql("update event_outbox set status = 'PUBLISHED'");
-    let young = world.insert_with(&queue, "{}", "ordering_key", "'k'");
+    let young = world.insert_with("t", "{}", "ordering_key", "'k'");
     assert_eq!(state(&world, young, "UTC"), "young");
-    world.insert_with(&queue, "{}", "ordering_key, expired_at", "'k', now() + interval '9 min'");
+    world.insert_with("t", "{}", "ordering_key, expired_at", "'k', now() + interval '9 min'");
+    world.insert_many("sent", 6000);
+    world.sql("update event_outbox set status = 'PUBLISHED' where event_type = 'sent'");
+    world.insert("t", "{}");
     assert_eq!(state(&world, young, "UTC"), "due");
-
-    let keys = filled("{short_lived_keys}", "due", &[]).text.replace("\0life_min float8\0", "600");
-    world.sql("select pg_stat_force_next_flush()");
-    world.sql(&format!("begin; set local enable_sort = off; set local enable_seqscan = off; {keys}"));
-    let sql = "select pg_stat_get_xact_tuples_returned('event_outbox_unfinished'::regclass)";
-    let entries: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
-    assert!((1..6000).contains(&entries), "{entries} entries");
 }
 
 /// This test runs the program many times.
