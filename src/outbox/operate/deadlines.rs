@@ -13,8 +13,8 @@ use crate::outbox::sql::{self, values};
 const MANY_EVENTS: u64 = 500;
 
 /// All events are read at least this often, because a slow transaction may commit a row among those that were read, and
-/// somebody may change a deadline.
-const READ_ALL_EVERY: Duration = Duration::from_secs(5 * 60);
+/// somebody may change a deadline. The manual promises the erasing within about a minute.
+const READ_ALL_EVERY: Duration = Duration::from_secs(30);
 
 /// No waiting secret event up to the id `last_id` reaches its deadline before `until`.
 #[derive(Clone, Copy)]
