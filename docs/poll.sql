@@ -161,17 +161,7 @@ where (id between $first_id and $last_id and id not in (select unnest($skipped))
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at
-    from "event_outbox"
-    where status in ('WAITING', 'FAILED') and id >= (
-        select greatest(id::numeric - 5000, -9223372036854775808)::int8
-        from "event_outbox"
-        where status in ('WAITING', 'FAILED') and id is not null
-        order by id desc
-        limit 1
-    )
-    order by id desc
-    limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
@@ -184,7 +174,7 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.018577329', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '2', $last_id = '68', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.017274034', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
@@ -226,17 +216,7 @@ select id, (case when ((ordering_key collate "C") > '' and ordering_key is not n
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at
-    from "event_outbox"
-    where status in ('WAITING', 'FAILED') and id >= (
-        select greatest(id::numeric - 5000, -9223372036854775808)::int8
-        from "event_outbox"
-        where status in ('WAITING', 'FAILED') and id is not null
-        order by id desc
-        limit 1
-    )
-    order by id desc
-    limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
@@ -292,17 +272,7 @@ select id, id = keys.first or (status <> 'DEAD' and (case
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at
-    from "event_outbox"
-    where status in ('WAITING', 'FAILED') and id >= (
-        select greatest(id::numeric - 5000, -9223372036854775808)::int8
-        from "event_outbox"
-        where status in ('WAITING', 'FAILED') and id is not null
-        order by id desc
-        limit 1
-    )
-    order by id desc
-    limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
@@ -423,17 +393,7 @@ where id = any(array(select id from outboxd_wanted)) and status in ('WAITING', '
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at
-    from "event_outbox"
-    where status in ('WAITING', 'FAILED') and id >= (
-        select greatest(id::numeric - 5000, -9223372036854775808)::int8
-        from "event_outbox"
-        where status in ('WAITING', 'FAILED') and id is not null
-        order by id desc
-        limit 1
-    )
-    order by id desc
-    limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
         then 'young'
@@ -447,7 +407,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.021429402', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.026567364', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '64', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '64', $share = '131072'
 
 select
     claimed.number,
@@ -484,6 +444,6 @@ where outbox.id = any($ids) and (status in ('WAITING', 'FAILED')) is true
     )
 )
 returning coalesce(status = 'PUBLISHED', false);
--- For example: $ids = '{3,4,5}'
+-- For example: $ids = '{2,3,4}'
 
 commit;

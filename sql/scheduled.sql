@@ -36,22 +36,25 @@ union all
 limit 1
 
 -- name: are_all
--- Returns whether all unfinished events are scheduled for later and were never attempted, and no event is DEAD.
+-- Returns whether there are unfinished events, all are scheduled for later and were never attempted, and none is DEAD.
 -- Index: as in `first_that_could_be_due`, and the partial index on the ids of FAILED and DEAD rows. Locks: none.
 select coalesce(
     (select true from {table} where status in ('FAILED', 'DEAD') order by id desc limit 1),
     ({first_that_could_be_due})
-) is null as are_all
+) is null and (
+    select true {by_due_time} and {tried} = any(array[0]) and available_at > statement_timestamp()
+    order by {tried} desc, available_at desc
+    limit 1
+) is not null as are_all
 
 -- name: are_many
 -- Returns whether so many events wait for their due time that a claim should first look up the due ones with the
--- statement `due_ids`, which costs a round trip. That is the case if at least 200 events are unfinished, and at least
+-- statement `due_ids`, which costs a round trip. That is the case if at least 500 events are unfinished, and at least
 -- 20 of them have a due time in the future. The statement is sent together with `claim::begin`.
--- A pass that reads 200 rows in vain is no longer repeated at each poll (`relay/walk/scan.rs`), so the limit is not higher.
 -- Index: the partial index by due time, and the partial index on the ids of unfinished rows. Locks: none.
 select coalesce(
     (
-        select (select true from {table} where status in ('WAITING', 'FAILED') order by id desc offset 199 limit 1)
+        select (select true from {table} where status in ('WAITING', 'FAILED') order by id desc offset 499 limit 1)
         {by_due_time} and {tried} in (0, 1) and available_at > statement_timestamp()
         order by {tried}, available_at
         offset 19

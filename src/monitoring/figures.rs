@@ -43,7 +43,7 @@ impl Figures {
         unfinished: Unfinished,
         backlog: Option<Result<Backlog>>,
     ) -> (Self, Option<String>) {
-        let (backlog, blocked) = if is_quiet(unfinished, backlog.iter().flatten().next()) {
+        let (backlog, blocked) = if unfinished.are_scheduled_in(backlog.iter().flatten().next()) {
             let no_keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
             (backlog.unwrap_or(Ok(Backlog::default())), Ok(no_keys))
         } else {
@@ -78,11 +78,9 @@ impl Figures {
     /// returns the error's text.
     pub(super) fn add_alerts(&mut self, outbox: &mut Outbox) -> Option<String> {
         let settings = outbox.config.clone();
-        // A scheduled event is neither late nor refused, so the alerts need not read any.
-        let is_quiet = is_quiet(self.unfinished, self.backlog.as_ref());
         let mut seen = Observation {
             late_after: alerts::usually_late_after(&settings),
-            counts: Some(if is_quiet { Unfinished::NONE } else { self.unfinished }),
+            counts: Some(self.unfinished),
             backlog: self.backlog.clone(),
             sources: Some(self.sources.clone()),
             ..Observation::default()
@@ -93,9 +91,4 @@ impl Figures {
         self.alerts.retain(|alert| alert.item != item::SOURCE);
         read.err().map(|error| error.to_string())
     }
-}
-
-/// Returns true if each of the counted events is scheduled for later. No key is blocked then, and no event is late.
-fn is_quiet(counts: Unfinished, backlog: Option<&Backlog>) -> bool {
-    counts == Unfinished { waiting: backlog.map_or(0, |backlog| backlog.scheduled), ..Unfinished::NONE }
 }

@@ -96,14 +96,16 @@ impl AlertFacts {
     ) -> Result<Self> {
         let mut facts = Self { hidden: hidden(outbox)?, ..Self::default() };
         if counts != Some(Unfinished::NONE) {
+            let rows_max = if history == History::Long { STRAYS_ROWS } else { SAMPLE_ROWS };
+            facts.future = strays(outbox, sql::alerts::FUTURE, rows_max)?;
+        }
+        if !counts.is_some_and(|counts| counts.are_scheduled_in(backlog)) {
             let query =
                 Query::new("counting dead events", sql::alerts::DEAD, values![rows_max = SAMPLE_ROWS]);
             let row = query.row(outbox)?;
             facts.dead = row.count("dead")?;
             facts.erased = row.count("erased")?;
             facts.more_dead = counts.is_none() && row.get("more")?;
-            let rows_max = if history == History::Long { STRAYS_ROWS } else { SAMPLE_ROWS };
-            facts.future = strays(outbox, sql::alerts::FUTURE, rows_max)?;
             facts.read_waits(outbox, backlog)?;
         }
         if let Some(counts) = counts {

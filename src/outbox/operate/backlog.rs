@@ -34,6 +34,11 @@ pub struct Unfinished {
 impl Unfinished {
     /// With these counts there is no backlog, no blocked key and no late event to look for.
     pub(crate) const NONE: Self = Self { waiting: 0, failed: 0, dead: 0 };
+
+    /// Returns true if each counted event is scheduled for later. No key is blocked then, and no event is late.
+    pub(crate) fn are_scheduled_in(self, backlog: Option<&Backlog>) -> bool {
+        self == Self { waiting: backlog.map_or(0, |backlog| backlog.scheduled), ..Self::NONE }
+    }
 }
 
 /// The unfinished events, counted by the reason why they are still waiting.

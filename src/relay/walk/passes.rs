@@ -17,6 +17,10 @@ use super::{COMMIT_DELAY, START};
 /// event that is due early because the clock was set back.
 const SEARCH_EVERY: Duration = Duration::from_secs(30);
 
+/// If the question has led to a search in vain, this many passes search without asking. The cause may last, as an event
+/// that is younger than `min_age` does, and each poll would then read the same dead rows twice.
+const PASSES_WITHOUT_QUESTION: u32 = 30;
+
 #[derive(Debug)]
 pub(super) struct Passes {
     running: Option<Scan>,
@@ -30,6 +34,10 @@ pub(super) struct Passes {
     expected: Expected,
     /// The beginning of the last pass that did not end with its question.
     searched_at: Instant,
+    /// True if the last pass over the whole table began with the question beside scheduled events.
+    has_asked: bool,
+    /// The number of passes that are still to search without that question.
+    passes_without_question: u32,
     new_ids: NewIds,
 }
 
@@ -41,6 +49,8 @@ impl Passes {
             wants_revisit: false,
             expected: Expected::Unknown,
             searched_at: clock::now(),
+            has_asked: false,
+            passes_without_question: 0,
             new_ids: NewIds::after(START),
         }
     }
@@ -78,6 +88,10 @@ impl Passes {
         };
     }
 
+    fn expects_scheduled(&self) -> bool {
+        matches!(self.expected, Expected::FewScheduled | Expected::ManyScheduled)
+    }
+
     /// Asks for a pass from the first row, after the running one.
     pub(super) fn request_revisit(&mut self) {
         self.wants_revisit = true;
@@ -92,10 +106,13 @@ impl Passes {
 
     /// Begins a pass at the first row. The next pass may not come until `interval` has passed.
     pub(super) fn begin_full(&mut self, interval: Duration) {
-        let is_beside_scheduled = matches!(self.expected, Expected::FewScheduled | Expected::ManyScheduled);
-        if is_beside_scheduled && clock::since(self.searched_at) > SEARCH_EVERY.saturating_sub(interval) {
+        let is_search_due = clock::since(self.searched_at) > SEARCH_EVERY.saturating_sub(interval);
+        if self.expects_scheduled() && (is_search_due || self.passes_without_question > 0) {
             self.expect_events();
         }
+        self.passes_without_question = self.passes_without_question.saturating_sub(1);
+        self.has_asked = self.expects_scheduled();
+
         let mut pass = Scan::new(ScanKind::Pass, START);
         pass.expected = self.expected;
         self.running = Some(pass);
@@ -121,6 +138,9 @@ impl Passes {
         if !batch.was_idle {
             self.expected = expected_after(pass, batch, is_first_claim);
             self.searched_at = pass.began;
+            if self.has_asked && self.expects_scheduled() {
+                self.passes_without_question = PASSES_WITHOUT_QUESTION;
+            }
         }
         if batch.more_after.is_some() {
             return None;

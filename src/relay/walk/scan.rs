@@ -9,6 +9,10 @@ use crate::outbox::claim::{Batch, CHEAP_TIME, ClaimScope, Expected, FEW_EVENTS, 
 /// and took less than [`CHEAP_TIME`].
 const CHEAP_ROWS: usize = 200;
 
+/// The limit is this high if all those rows wait for their due time, because the next polls then only ask a question.
+/// From this number on, claims skip such rows (`sql::scheduled::ARE_MANY`).
+const CHEAP_SCHEDULED_ROWS: usize = 500;
+
 /// A query needs at most about this long for each row that it returns.
 const TIME_PER_ROW: Duration = Duration::from_micros(25);
 
@@ -103,6 +107,7 @@ impl Scan {
     }
 
     pub(super) fn was_cheap(&self) -> bool {
-        self.wasted_rows < CHEAP_ROWS && self.wasted_time < CHEAP_TIME
+        let rows_max = if self.has_only_scheduled { CHEAP_SCHEDULED_ROWS } else { CHEAP_ROWS };
+        self.wasted_rows < rows_max && self.wasted_time < CHEAP_TIME
     }
 }

@@ -202,7 +202,7 @@ mod slow {
 
     #[test]
     fn the_metrics_read_the_backlog_only_if_an_event_is_dead_or_unfinished_and_no_reminder() {
-        let of_backlog = ["outboxd_judged as", "refused as materialized", "as strays"];
+        let of_backlog = ["outboxd_judged as", "refused as materialized", "outboxd_waiting as"];
         for (status, is_read) in [("SKIPPED", false), ("WAITING", false), ("FAILED", true), ("DEAD", true)] {
             let mut day = Day::new();
             day.world.insert_with(

@@ -7,6 +7,7 @@ use super::ordinary_day::{Day, LIST};
 use super::sql_texts::{STATEMENTS, filled, find};
 use crate::events::clocks::zone_before_the_end_of_summer_time;
 use crate::harness::wait_until;
+use crate::monitoring::{address, get};
 use crate::table::partitioned::layout;
 use crate::world::{DEADLINE, World, temp_path};
 
@@ -16,7 +17,7 @@ fn schedule(world: &mut World, event_type: &str, count: i64) {
     ));
 }
 
-/// The numbers lie on both sides of a claim's first span, and of the number from which claims skip the scheduled events.
+/// The numbers lie on both sides of a claim's first span, and of the limits on a cheap pass.
 #[test]
 fn a_poll_beside_any_number_of_scheduled_events_is_one_round_trip_until_one_is_due() {
     let mut day = Day::new();
@@ -106,6 +107,35 @@ fn the_questions_find_a_back_off_that_has_ended_when_summer_time_is_about_to_end
     assert_eq!(answers(&mut world, "false"), [true; 2]);
 }
 
+/// An empty table must not count, or the metrics would report an event as scheduled that was sent after their count.
+#[test]
+fn all_events_count_as_scheduled_only_if_there_is_one() {
+    let mut world = World::new();
+    let question = filled(find(STATEMENTS, "scheduled::are_all").unwrap().1, "scheduled", &[]).text;
+    let are_all = |world: &mut World| world.client.query_one(&question, &[]).unwrap().get::<_, bool>(0);
+    assert!(!are_all(&mut world));
+    schedule(&mut world, "t", 1);
+    assert!(are_all(&mut world));
+    world.insert("t", "{}");
+    assert!(!are_all(&mut world));
+}
+
+#[test]
+fn the_status_page_reports_a_wrong_date_although_all_events_are_scheduled() {
+    let mut world = World::new();
+    world.insert_with(
+        "t",
+        "{}",
+        "created_at, available_at",
+        "now() + interval '9 h', now() + interval '1 day'",
+    );
+    let mut relay = world.start(&["--metrics-addr", "127.0.0.1:0"]);
+    let page = address(&mut relay);
+    wait_until("the page has the alert", DEADLINE, || {
+        get(page, "/").body.contains("in the future").then_some(())
+    });
+}
+
 /// These tests wait for something that a relay does every 30 seconds.
 mod slow {
     use super::*;
@@ -127,14 +157,16 @@ mod slow {
         day.world.insert_many(&day.queue, 50_000);
         day.world.sql("update event_outbox set available_at = now() + interval '1 day'");
         let path = temp_path();
+        // The pause after a read is 70 times its duration, which depends on the machine's load.
+        let deadline = 3 * DEADLINE;
         let wait_for = |lines: &[&str]| {
-            wait_until(&format!("the metrics have {lines:?}"), DEADLINE, || {
+            wait_until(&format!("the metrics have {lines:?}"), deadline, || {
                 fs::read_to_string(&path).ok().filter(|text| lines.iter().all(|line| text.contains(line)))
             })
         };
         let _relay = day.world.start(&["--min-age", "0s", "--metrics-file", path.to_str().unwrap()]);
         wait_for(&["{state=\"scheduled\"} 50000\n", "{status=\"WAITING\"} 50000\n"]);
-        wait_until("the table is read again", DEADLINE, || (day.count("as are_all") > 1).then_some(()));
+        wait_until("the table is read again", deadline, || (day.count("as are_all") > 1).then_some(()));
         assert_eq!(day.count("select unfinished.waiting"), 1);
 
         day.world.sql("update event_outbox set status = 'DEAD' where id = 1");
