@@ -16,7 +16,7 @@ const MANY_EVENTS: u64 = 500;
 /// somebody may change a deadline. The manual promises the erasing within about a minute.
 const READ_ALL_EVERY: Duration = Duration::from_secs(30);
 
-/// No waiting secret event up to the id `last_id` reaches its deadline before `until`.
+/// The secret events up to the id `last_id` have been read, and need not be read again before `until`.
 #[derive(Clone, Copy)]
 struct Checked {
     last_id: i64,

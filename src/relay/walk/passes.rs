@@ -104,7 +104,7 @@ impl Passes {
         self.expect_events();
     }
 
-    /// Begins a pass at the first row. The next pass may not come until `interval` has passed.
+    /// Begins a pass at the first row. It searches if the next poll, `interval` later, would miss [`SEARCH_EVERY`].
     pub(super) fn begin_full(&mut self, interval: Duration) {
         let is_search_due = clock::since(self.searched_at) > SEARCH_EVERY.saturating_sub(interval);
         if self.expects_scheduled() && (is_search_due || self.passes_without_question > 0) {
