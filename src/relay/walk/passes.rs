@@ -17,8 +17,9 @@ use super::{COMMIT_DELAY, START};
 /// event that is due early because the clock was set back.
 const SEARCH_EVERY: Duration = Duration::from_secs(30);
 
-/// If the question has led to a search in vain, this many passes search without asking. The cause may last, as an event
-/// that is younger than `min_age` does, and each poll would then read the same dead rows twice.
+/// If two questions in a row have led to a search in vain, this many passes search without asking. The cause may last,
+/// as an event that is younger than `min_age` does, and each poll would then read the same dead rows twice. A single
+/// such search usually follows a slow answer.
 const PASSES_WITHOUT_QUESTION: u32 = 30;
 
 #[derive(Debug)]
@@ -34,8 +35,10 @@ pub(super) struct Passes {
     expected: Expected,
     /// The beginning of the last pass that did not end with its question.
     searched_at: Instant,
-    /// True if the last pass over the whole table began with the question beside scheduled events.
+    /// True if the running pass began with the question beside scheduled events.
     has_asked: bool,
+    /// True if the last such question has led to a search that found only scheduled events.
+    has_asked_in_vain: bool,
     /// The number of passes that are still to search without that question.
     passes_without_question: u32,
     new_ids: NewIds,
@@ -50,6 +53,7 @@ impl Passes {
             expected: Expected::Unknown,
             searched_at: clock::now(),
             has_asked: false,
+            has_asked_in_vain: false,
             passes_without_question: 0,
             new_ids: NewIds::after(START),
         }
@@ -138,12 +142,17 @@ impl Passes {
         if !batch.was_idle {
             self.expected = expected_after(pass, batch, is_first_claim);
             self.searched_at = pass.began;
-            if self.has_asked && self.expects_scheduled() {
-                self.passes_without_question = PASSES_WITHOUT_QUESTION;
-            }
         }
         if batch.more_after.is_some() {
             return None;
+        }
+
+        if std::mem::take(&mut self.has_asked) {
+            let is_in_vain = !batch.was_idle && self.expects_scheduled();
+            if is_in_vain && self.has_asked_in_vain {
+                self.passes_without_question = PASSES_WITHOUT_QUESTION;
+            }
+            self.has_asked_in_vain = is_in_vain;
         }
 
         let pass = self.running.take()?;
