@@ -159,11 +159,12 @@ where (id between $first_id and $last_id and id not in (select unnest($skipped))
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
         and ($max_age is null or $max_age > $life_min)
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
-        and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
+        and (ordering_key is null or not ((ordering_key collate "C") in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') 
+    order by id desc limit 1000
 ) as newest
-where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
+where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min))))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -174,7 +175,7 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '2', $last_id = '68', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.017274034', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.009292043', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
@@ -214,11 +215,12 @@ select id, (case when ((ordering_key collate "C") > '' and ordering_key is not n
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
         and ($max_age is null or $max_age > $life_min)
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
-        and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
+        and (ordering_key is null or not ((ordering_key collate "C") in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') 
+    order by id desc limit 1000
 ) as newest
-where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
+where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min))))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -270,11 +272,12 @@ select id, id = keys.first or (status <> 'DEAD' and (case
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
         and ($max_age is null or $max_age > $life_min)
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
-        and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
+        and (ordering_key is null or not ((ordering_key collate "C") in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') 
+    order by id desc limit 1000
 ) as newest
-where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
+where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min))))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -391,11 +394,12 @@ where id = any(array(select id from outboxd_wanted)) and status in ('WAITING', '
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
         and ($max_age is null or $max_age > $life_min)
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
-        and (ordering_key is null or (ordering_key collate "C") not in (select ordering_key collate "C"
+        and (ordering_key is null or not ((ordering_key collate "C") in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') order by id desc limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') 
+    order by id desc limit 1000
 ) as newest
-where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)))
+where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min))))
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
@@ -407,7 +411,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.026567364', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '64', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '64', $share = '131072'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.007759154', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,
@@ -444,6 +448,6 @@ where outbox.id = any($ids) and (status in ('WAITING', 'FAILED')) is true
     )
 )
 returning coalesce(status = 'PUBLISHED', false);
--- For example: $ids = '{2,3,4}'
+-- For example: $ids = '{3,4,5}'
 
 commit;

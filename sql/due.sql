@@ -70,21 +70,42 @@ case
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
         and ($max_age is null or $max_age > $life_min)
         and (expired_at is null or expired_at not between {first_real_time} and created_at + make_interval(secs => $life_min))
-        and (ordering_key is null or (ordering_key collate "C") not in ({short_lived_keys}))
+        and (ordering_key is null or not {key_has_short_lived})
         then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - {last_retried_at_rounding})
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
 end
 
+-- part: key_has_short_lived
+-- True if an event's ordering key has an event with a short life.
+((ordering_key collate "C") in ({short_lived_keys}))
+
+-- part: key_has_later_short_lived
+-- Replaces `key_has_short_lived` in a claim if min_age is set. Beside an old snapshot, that part steps over every event
+-- that was published since. But only the key's later events matter, so the recent ids are enough for an event that is
+-- among them. The longer text costs planning time, which is not worthwhile where few events are young.
+case
+    when id >= {first_recent_id} then (ordering_key collate "C") in (
+        select listed.* from {first_recent_id} as recent (first_id), lateral ({short_lived_keys and id >= recent.first_id}) as listed
+    )
+    else (ordering_key collate "C") in ({short_lived_keys})
+end
+
+-- part: first_recent_id
+-- Yields the id that lies 1,000 below that of the newest unfinished event. `greatest` prevents an overflow.
+-- Index: the partial index on the ids of unfinished rows.
+(select greatest(id, -9000000000000000000) - 1000 from {table} where status in ('WAITING', 'FAILED') order by id desc limit 1)
+
 -- part: short_lived_keys
 -- Lists the ordering keys that have an event with a short life, among the newest 1,000 unfinished events. The server
--- runs this query only for a statement that meets a new event with a key, and then only once.
+-- runs this query only for a statement that meets a new event with a key, and then only once. {column} may add a condition.
 -- Index: the partial index on the ids of unfinished rows.
 -- $life_min float8: in seconds
 select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from {table} where status in ('WAITING', 'FAILED') order by id desc limit 1000
+    select ordering_key, created_at, expired_at from {table} where status in ('WAITING', 'FAILED') {column}
+    order by id desc limit 1000
 ) as newest
 where {has_key} and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)
 

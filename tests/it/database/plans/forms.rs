@@ -53,6 +53,7 @@ const FORMS: &[(&str, Texts)] = &[
     ("claim::lock_wanted", &[("is_wanted", "{in_range}")]),
     ("claim::lock_wanted", &[("is_wanted", "{among_due}")]),
     ("claim::search", &[("is_wanted", "{found}")]),
+    ("claim::search", &[("is_wanted", "{found}"), ("key_has_short_lived", "{key_has_later_short_lived}")]),
     ("claim::search", &[("is_wanted", "{found}"), ("among", "{among_due}")]),
     ("claim::search", &[("is_wanted", "{found}"), ("is_paused", "{paused}")]),
     ("claim::search", &[("is_wanted", "{found}"), ("holding", "'WAITING', 'FAILED'")]),
