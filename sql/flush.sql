@@ -43,6 +43,8 @@ select
 from (
     select state, is_recent, first_value(state) over same_key as head_state, first_value(id) over same_key as head
     from outboxd_listed
+    -- A scheduled event without a key decides nothing, and sorting many of them would take most of the time.
+    where key is not null or state <> 'scheduled'
     window same_key as (partition by key, case when key is null then id end order by id)
 ) as judged
 where is_recent and 'scheduled' not in (state, head_state)
