@@ -22,7 +22,6 @@ pub fn measure(world: &World) -> Vec<Table> {
         keys::longest_wait(world),
         per_event::one_key(world),
         per_event::one_by_one(world),
-        per_event::steady_rate(world),
     ]
 }
 

@@ -8,7 +8,6 @@ use postgres::Client;
 
 use super::statements::untracked_session;
 use crate::harness::poll;
-use crate::process::backend_cpu_seconds;
 use crate::world::{PAYLOAD_BYTES, QUEUE, World, payload};
 
 /// The deadline is long enough for a relay that reads a large backlog several times before it finds a new event.
@@ -61,7 +60,7 @@ impl Writer {
         }
     }
 
-    pub fn expect_published(&mut self) {
+    fn expect_published(&mut self) {
         assert!(self.wait_until_published(), "a healthy event was not published in {PUBLISHED_WITHIN:?}");
     }
 
@@ -72,12 +71,6 @@ impl Writer {
         }
         let sql = "select extract(epoch from max(published_at - created_at))::float8 from event_outbox where id > $1";
         self.session.query_one(sql, &[&self.after_id]).unwrap().get(0)
-    }
-
-    /// Returns the CPU time that PostgreSQL has spent on the writer's session.
-    pub fn cpu_seconds(&mut self) -> f64 {
-        let backend: i32 = self.session.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
-        backend_cpu_seconds(backend.try_into().unwrap())
     }
 
     fn write(&mut self) {

@@ -1,15 +1,14 @@
 //! What does finding an event cost the database, in the backlog of one key and in an outbox without a backlog?
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::healthy::{Key, Writer};
 use super::statements::{self, untracked_session};
 use super::stop;
 use crate::floor;
 use crate::harness::{Proc, poll, wait_until};
-use crate::process::server_cpu_seconds;
-use crate::rounds::{Rounds, in_turns, scaled};
-use crate::table::{Table, count, number, spread};
+use crate::rounds::scaled;
+use crate::table::{Table, count, number};
 use crate::world::{Events, SOON, World};
 
 /// The events of one key leave one by one, so a backlog is watched for at most this long and is not drained.
@@ -78,44 +77,6 @@ pub fn one_by_one(world: &World) -> Table {
         floor::at_most("the number of transactions", transactions, 1.5);
     }
     table
-}
-
-pub fn steady_rate(world: &World) -> Table {
-    const ROUNDS: usize = 3;
-    const PER_SECOND: u32 = 200;
-    let events = scaled(800);
-    let mut table = Table::new(
-        &format!(
-            "`run --listen` gets {events} events, {PER_SECOND} a second, in {ROUNDS} rounds. The writer's session is not \
-             counted."
-        ),
-        &["events", "events/s", "PostgreSQL's CPU for each, ms"],
-    );
-    let results = in_turns(ROUNDS, &KEYS, |(_, key)| steady_round(world, *key, events, PER_SECOND));
-    for ((name, _), rounds) in KEYS.iter().zip(results) {
-        let (rates, cpu_ms) = (Rounds::of(&rounds, |it| it.rate), Rounds::of(&rounds, |it| it.cpu_ms));
-        table.row(name, &[number(rates.median()), spread(&cpu_ms)]);
-    }
-    table
-}
-
-struct SteadyRound {
-    /// The rate that was reached is shown, because a slow disk can keep the writer below the intended one.
-    rate: f64,
-    cpu_ms: f64,
-}
-
-fn steady_round(world: &World, key: Key, events: usize, per_second: u32) -> SteadyRound {
-    let (relay, mut writer) = listening(world, key);
-    let cpu_without = |writer: &mut Writer| server_cpu_seconds(world.postgres) - writer.cpu_seconds();
-    let cpu_before = cpu_without(&mut writer);
-    let began = Instant::now();
-    writer.write_at_rate(events, per_second);
-    let rate = events as f64 / began.elapsed().as_secs_f64();
-    writer.expect_published();
-    let cpu_ms = (cpu_without(&mut writer) - cpu_before) * 1000.0 / events as f64;
-    stop(relay);
-    SteadyRound { rate, cpu_ms }
 }
 
 /// Starts `outboxd run --listen` on an empty outbox, and warms it up with the writer that is returned.
