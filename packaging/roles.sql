@@ -284,6 +284,7 @@ begin
                     where not polpermissive and pg_get_expr(polqual, polrelid) <> 'true'
                         -- The relay deletes from the outbox as a member of the purger.
                         and (polcmd <> 'd' or 'delete' = any(need.commands) or need.role = relay and 'update' = any(need.commands))
+                        and (polcmd <> 'w' or 'update' = any(need.commands))
                         and (named = 0 or pg_has_role(need.role, named, 'usage'))
                 ) as restrict_role,
             exists (select from policy where is_scripts and polname = need.policy) as has_scripts,

@@ -385,11 +385,12 @@ fn the_scripts_policy_for_the_consumer_causes_no_warning_in_an_audit() {
 }
 
 #[test]
-fn a_restrictive_policy_on_the_deletes_of_the_inbox_does_not_shut_the_relay_out() {
+fn a_restrictive_policy_on_the_deletes_or_updates_of_the_inbox_does_not_shut_the_relay_out() {
     let server = server();
     let app = database(&server, &[OUTBOX, INBOX]);
     sql(&app, &format!("{RECORD}; alter table event_inbox enable row level security"));
     sql(&app, "create policy keep on event_inbox as restrictive for delete using (false)");
+    sql(&app, "create policy freeze_rows on event_inbox as restrictive for update using (false)");
     succeeds(&app, "postgres", &[]);
     assert!(can(&app, "outbox_relay", "select from event_inbox"));
 }
