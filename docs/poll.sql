@@ -17,6 +17,7 @@
 -- On a direct connection, the relay prepares the statements that it repeats. From PostgreSQL 17 on, a claim also sets
 -- transaction_timeout to 0. Left out are the checks of a new session and of the table, an UPDATE that a new relay tries and
 -- rolls back, and the statements that keep a long claim open. So are metrics, retention and sources.
+-- This relay has a min_age of zero. With another, a long session also bounds its search for short-lived events (sql/due.sql).
 
 
 -- ==== If the last poll found no unfinished event, a poll asks whether there is one now. If not, it ends.
@@ -161,8 +162,7 @@ where (id between $first_id and $last_id and id not in (select unnest($skipped))
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or not ((ordering_key collate "C") in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') 
-    order by id desc limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED')  order by id desc limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min))))
         then 'young'
@@ -175,7 +175,7 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.009292043', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.02320767', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
@@ -217,8 +217,7 @@ select id, (case when ((ordering_key collate "C") > '' and ordering_key is not n
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or not ((ordering_key collate "C") in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') 
-    order by id desc limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED')  order by id desc limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min))))
         then 'young'
@@ -274,8 +273,7 @@ select id, id = keys.first or (status <> 'DEAD' and (case
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or not ((ordering_key collate "C") in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') 
-    order by id desc limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED')  order by id desc limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min))))
         then 'young'
@@ -396,8 +394,7 @@ where id = any(array(select id from outboxd_wanted)) and status in ('WAITING', '
         and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
         and (ordering_key is null or not ((ordering_key collate "C") in (select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED') 
-    order by id desc limit 1000
+    select ordering_key, created_at, expired_at from "event_outbox" where status in ('WAITING', 'FAILED')  order by id desc limit 1000
 ) as newest
 where ((ordering_key collate "C") > '' and ordering_key is not null) and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min))))
         then 'young'
@@ -411,7 +408,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.007759154', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.012186711', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,
@@ -448,6 +445,6 @@ where outbox.id = any($ids) and (status in ('WAITING', 'FAILED')) is true
     )
 )
 returning coalesce(status = 'PUBLISHED', false);
--- For example: $ids = '{3,4,5}'
+-- For example: $ids = '{4,3,5}'
 
 commit;

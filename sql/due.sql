@@ -82,9 +82,9 @@ end
 ((ordering_key collate "C") in ({short_lived_keys}))
 
 -- part: key_has_later_short_lived
--- Replaces `key_has_short_lived` in a claim if min_age is set. Beside an old snapshot, that part steps over every event
--- that was published since. But only the key's later events matter, so the recent ids are enough for an event that is
--- among them. The longer text costs planning time, which is not worthwhile where few events are young.
+-- Replaces `key_has_short_lived` in the claims of a long session, if min_age is not zero. Beside an old snapshot, that part
+-- steps over every event that was published since. But only the key's later events matter, so the recent ids are enough
+-- for an event that is among them.
 case
     when id >= {first_recent_id} then (ordering_key collate "C") in (
         select listed.* from {first_recent_id} as recent (first_id), lateral ({short_lived_keys and id >= recent.first_id}) as listed
@@ -104,8 +104,7 @@ end
 -- $life_min float8: in seconds
 select ordering_key collate "C"
 from (
-    select ordering_key, created_at, expired_at from {table} where status in ('WAITING', 'FAILED') {column}
-    order by id desc limit 1000
+    select ordering_key, created_at, expired_at from {table} where status in ('WAITING', 'FAILED') {column} order by id desc limit 1000
 ) as newest
 where {has_key} and expired_at between statement_timestamp() and created_at + make_interval(secs => $life_min)
 

@@ -27,6 +27,7 @@ mod restarts;
 mod restore;
 mod scheduled;
 mod settling;
+mod short_lived;
 mod slow;
 mod sql_texts;
 mod statements;

@@ -30,6 +30,7 @@ const HEAD: &str = "\
 -- On a direct connection, the relay prepares the statements that it repeats. From PostgreSQL 17 on, a claim also sets
 -- transaction_timeout to 0. Left out are the checks of a new session and of the table, an UPDATE that a new relay tries and
 -- rolls back, and the statements that keep a long claim open. So are metrics, retention and sources.
+-- This relay has a min_age of zero. With another, a long session also bounds its search for short-lived events (sql/due.sql).
 ";
 
 /// A line with the values of a statement's parameters begins with this text. Such lines differ from run to run.

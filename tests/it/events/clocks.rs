@@ -1,8 +1,5 @@
 //! Times in the future: a clock that was set back, one that runs ahead, and the hour that is repeated in autumn.
 
-use std::time::Duration;
-
-use outboxd::testing::claims::{Claimer, Scope, claim};
 use serde_json::{Value, json};
 
 use crate::operating::json;
@@ -57,47 +54,6 @@ fn events_dated_in_the_future_do_not_stop_a_purge() {
     world.sql("update event_outbox set created_at = now() + '1 year'");
     world.insert_with("t", "{}", "status, created_at, available_at", "'SKIPPED', 'infinity', '2020-01-01'");
     assert_eq!(json(&world, &["purge", "--older-than", "1d"])["changed"], json!(1));
-}
-
-/// The published rows make a gap in the ids, as a batch or a sequence with a large step does.
-#[test]
-fn a_short_lived_event_ends_the_wait_of_its_key_however_far_the_ids_have_moved_on() {
-    for gap in [1, 2000] {
-        let mut world = World::new();
-        let queue = world.queue();
-        let young = world.insert_with(&queue, "{}", "ordering_key", "'k'");
-        let short_lived =
-            world.insert_with(&queue, "{}", "ordering_key, expired_at", "'k', now() + interval '9 min'");
-        world.insert_many("sent", gap);
-        world.sql("update event_outbox set status = 'PUBLISHED' where event_type = 'sent'");
-        let other = world.insert_with(&queue, "{}", "ordering_key", "'other'");
-        assert_eq!(state(&world, young, "UTC"), "due");
-        world.once(&["--min-age", "10m"], 0);
-        assert_eq!(
-            [young, short_lived, other].map(|id| world.row(id).status),
-            ["PUBLISHED", "PUBLISHED", "WAITING"]
-        );
-    }
-}
-
-#[test]
-fn beside_an_old_snapshot_a_young_event_costs_a_claim_few_more_dead_rows_if_it_has_a_key() {
-    let [plain, keyed] = ["null", "'k'"].map(|key| {
-        let mut world = World::new();
-        let mut report = world.database.connect();
-        report.batch_execute("begin isolation level repeatable read; select 1").unwrap();
-        world.insert_many("t", 10_000);
-        world.sql("update event_outbox set status = 'PUBLISHED'");
-        world.insert_with("t", "{}", "ordering_key", key);
-        let mut claimer = Claimer::with(&world.builder().min_age(Duration::from_secs(600)).build().unwrap());
-        assert_eq!(claim(&mut claimer, &Scope::After(0)).unwrap().ids, [0; 0]);
-        drop((claimer, report));
-        world.wait_for_statistics();
-        let sql =
-            "select idx_tup_read from pg_stat_user_indexes where indexrelname = 'event_outbox_unfinished'";
-        world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0)
-    });
-    assert!(plain >= 10_000 && keyed < plain + 5000, "{keyed} entries, against {plain}");
 }
 
 /// This test runs the program many times.
