@@ -121,7 +121,8 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
 /// out or is cancelled, the purge goes on in slower batches.
 ///
 /// The purge covers the rows of all consumers, in transactions of 1,000 rows. It skips rows that are locked, or that a
-/// foreign key or a trigger protects. The role needs `select`, `delete` and `update` on the table.
+/// foreign key, a trigger or a policy for updates protects. The role needs `select`, `delete` and `update` on the
+/// table.
 ///
 /// The purge records its cutoff time in `event_inbox_purged`, so that an [audit](super::Outbox::audit) does not report
 /// the purged events as missing. The role needs `select`, `insert` and `update` on that table. If it lacks them, or the
