@@ -29,7 +29,7 @@ impl Pool {
         let may_keep = match &self.expired {
             Some(expired) => !expired.lifetime.is_busy(),
             // Only a relay without a pooler records its logins, so a command never spends a round trip on its origin.
-            None => self.last_login.is_recent(),
+            None => self.last_login.is_being_repeated(),
         };
         // Another pool's login may have confirmed the session already.
         if let Some(kept) = self.keep_expired() {

@@ -35,8 +35,10 @@ impl LastLogin {
         *self.lock() = Some((origin, clock::now()));
     }
 
-    pub(super) fn is_recent(&self) -> bool {
-        self.recent().is_some()
+    /// Returns whether a relay is keeping its session. That also holds while its next login is due, because the metrics
+    /// open their sessions at the same pace, and so often at that moment.
+    pub(super) fn is_being_repeated(&self) -> bool {
+        self.lock().as_ref().is_some_and(|(_, ended)| clock::since(*ended) < 2 * LOGIN_EVERY)
     }
 
     fn recent(&self) -> Option<(Origin, Instant)> {

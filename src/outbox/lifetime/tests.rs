@@ -102,3 +102,15 @@ fn no_session_is_used_for_30_seconds_after_a_change_or_for_long_in_a_backlog() {
         });
     }
 }
+
+#[test]
+fn a_session_that_opens_while_the_relays_next_login_is_due_may_be_kept() {
+    set_clock(Some(Instant::now()));
+    let mut server = Server::default();
+    assert!(!server.last_login.is_being_repeated(), "a command has recorded no login");
+    server.log_in();
+    for expected in [true, false] {
+        set_clock(Some(clock::after(LOGIN_EVERY + SECOND)));
+        assert_eq!(server.last_login.is_being_repeated(), expected);
+    }
+}
