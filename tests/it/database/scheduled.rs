@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::idle::{SETTINGS, wait_for_round_trips};
-use super::ordinary_day::{Day, LIST};
+use super::ordinary_day::{Day, LIST, SEARCH};
 use super::sql_texts::{STATEMENTS, filled, find};
 use crate::events::clocks::zone_before_the_end_of_summer_time;
 use crate::harness::wait_until;
@@ -35,6 +35,17 @@ fn a_poll_beside_any_number_of_scheduled_events_is_one_round_trip_until_one_is_d
         // A claim that began with the list of ids would not skip the scheduled events.
         assert!(further < 2000 || day.count(LIST) == 0);
     }
+}
+
+#[test]
+fn a_claim_beside_many_scheduled_events_searches_only_if_one_is_due() {
+    let mut day = Day::new();
+    schedule(&mut day.world, &day.queue, 600);
+    day.world.once(&[], 0);
+    assert_eq!(day.count(SEARCH), 0);
+    day.world.insert(&day.queue, "{}");
+    day.world.once(&[], 0);
+    assert!(day.count(SEARCH) > 0 && day.world.published() == 1);
 }
 
 #[test]
