@@ -35,9 +35,9 @@ pub(super) struct Passes {
     expected: Expected,
     /// The beginning of the last pass that did not end with its question.
     searched_at: Instant,
-    /// True if the running pass began with the question beside scheduled events.
+    /// True if the running pass began by asking whether a scheduled event could be due.
     has_asked: bool,
-    /// True if the last such question has led to a search that found only scheduled events.
+    /// True if the last pass that asked had to search all the same, and then found only scheduled events.
     has_asked_in_vain: bool,
     /// The number of passes that are still to search without that question.
     passes_without_question: u32,
