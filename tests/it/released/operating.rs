@@ -91,11 +91,12 @@ impl Scene<'_> {
             Proc::spawn(self.relay, &["run", "--min-age", "0s", "--interval", "200ms"], &self.world.env());
         self.world.wait_for_published_by(&relay, unfinished);
 
-        // `--all` takes the DEAD event and no skipped one.
-        let retries: [(&[&str], u64); 4] = [
+        // `--all` takes the DEAD event and no skipped one. Only its id selects a cancelled event.
+        let retries: [(&[&str], u64); 5] = [
             (&["--all"], 1),
             (&["--id", "skipped"], 1),
             (&["--status", "skipped"], 2),
+            (&["--id", "cancelled"], 1),
             (&["--status", "expired", "--no-deadline"], 2),
         ];
         for (filter, changed) in retries {

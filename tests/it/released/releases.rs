@@ -12,19 +12,21 @@ pub struct Release {
 }
 
 /// The release from which users upgrade, and to which they can go back. `make compat` builds its relay.
-pub const LAST_RELEASE: Release = Release { commit: "7d99c8d6", version: "0.3.0" };
+pub const LAST_RELEASE: Release = Release { commit: "dade44fa", version: "0.4.0" };
 
 /// The stored table of each format, the oldest first.
-pub const TABLES: [&str; 5] = [
+pub const TABLES: [&str; 6] = [
     "tables/table-v1.sql",
     "tables/table-v2.sql",
     "tables/table-v3.sql",
     "tables/table-v4.sql",
     "tables/table-v5.sql",
+    "tables/table-v6.sql",
 ];
 
 /// The stored files with the texts that releases have written to `last_error`.
-pub const LAST_ERRORS: [&str; 3] = ["last-errors/1.json", "last-errors/2.json", "last-errors/3.json"];
+pub const LAST_ERRORS: [&str; 4] =
+    ["last-errors/1.json", "last-errors/2.json", "last-errors/3.json", "last-errors/4.json"];
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 

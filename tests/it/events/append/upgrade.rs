@@ -154,7 +154,9 @@ fn an_application_starts_beside_any_function_with_any_role_and_replaces_only_a_r
             assert!((definition(&mut world.client), has_trigger(&mut world)) == before);
 
             init_with(&world.settings()).unwrap();
-            assert_eq!(definition(&mut world.client) == before.0, is_edited);
+            // The last format has today's append function.
+            let stays = is_edited || table == TABLES[5];
+            assert_eq!(definition(&mut world.client) == before.0, stays);
             assert!(has_trigger(&mut world));
             world.sql("select outbox_lock_keys('{k}')");
         }
