@@ -29,8 +29,8 @@ pub(super) fn finding(unerased: &Unerased, late_after: Duration, table: &TableNa
                 text::age(late_after)
             ),
             Remedy::step(
-                "is a relay running, in a version that erases? If so, its log says whether a trigger or a constraint \
-                 rejects the update; if its role lacks the privilege, put that role's name into:",
+                "only a relay erases, and its log says whether a trigger or a constraint rejects the update; if its \
+                 role lacks the privilege, put that role's name into:",
                 grant(table, "ROLE"),
             ),
         ),

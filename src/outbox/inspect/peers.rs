@@ -120,8 +120,8 @@ pub(crate) struct Peers {
 /// A relay that has a session on the table.
 #[derive(Debug, Clone)]
 pub(crate) struct SeenRelay {
-    /// A hash of the relay's id, unless the relay does not announce it.
-    id: Option<i64>,
+    /// A hash of the relay's id.
+    id: i64,
     /// If this is false, the relay stands by.
     pub(crate) works: bool,
     /// The time for which the relay has worked, or has stood by.
@@ -135,9 +135,10 @@ pub(crate) struct SeenRelay {
 impl Peers {
     /// Adds the session in `row` to its relay. A relay that has taken over may still have a session that stood by.
     fn add_relay(&mut self, row: &Row, works: bool, age: Duration) -> QueryResult<()> {
-        let id: Option<i64> = row.try_get("relay")?;
+        // A session that is just taking its locks may not have that of the id yet.
+        let Some(id) = row.try_get("relay")? else { return Ok(()) };
         let session = row.try_get("pid")?;
-        match self.relays.iter_mut().find(|relay| id.is_some() && relay.id == id) {
+        match self.relays.iter_mut().find(|relay| relay.id == id) {
             Some(relay) => {
                 (relay.works, relay.age) = (relay.works, relay.age).max((works, age));
                 relay.sessions.push(session);

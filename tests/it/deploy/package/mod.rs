@@ -142,26 +142,15 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_upgrade_restarts_the_relays_unless_it_is_from_below_0_4_and_then_points_to_the_manual() {
+    fn an_upgrade_restarts_the_relays_and_a_first_installation_does_not() {
         // The script finds a running systemd, and its calls of `systemctl` are only printed.
         let script =
             fs::read_to_string("packaging/debian/postinst").unwrap().replace("/run/systemd/system", "/");
         let script = format!("systemctl() {{ echo \"called $1\"; }}\n{script}");
-        for (previous, restarts, points_to_manual) in [
-            ("", false, false),
-            ("0.1.9", false, true),
-            ("0.1.20", false, true),
-            ("0.2.0", false, true),
-            ("0.3.0", false, true),
-            ("0.4.0~rc1", true, false),
-            ("0.4.0", true, false),
-            ("0.10.0", true, false),
-        ] {
+        for (previous, restarts) in [("", false), ("0.4.0", true)] {
             let said = succeeds(Command::new("sh").args(["-c", &script, "postinst", "configure", previous]));
             assert!(said.contains("called daemon-reload"), "{said}");
             assert_eq!(said.contains("called try-restart"), restarts, "{previous}: {said}");
-            let page = "/usr/share/doc/outboxd/docs/upgrade.md";
-            assert_eq!(said.contains(page), points_to_manual, "{previous}: {said}");
         }
     }
 
