@@ -54,6 +54,26 @@ end if;
 end
 {outer};
 
+-- part: replays_create
+-- Runs {statement}, which is a text for format(), with the name of the replays' table in the outbox's schema. The outbox's
+-- owner gets the table, so that it can grant the privileges on it. This is PL/pgSQL for the statement `close`.
+declare
+    outbox record;
+begin
+for outbox in
+    select relnamespace::regnamespace as schema, relowner::regrole as owner,
+        format('%s.%I', relnamespace::regnamespace, {replays_name}) as replays
+    from pg_class
+    where oid = to_regclass({table_name}) and is_new
+loop
+    execute format($sql$
+{statement}$sql$, outbox.replays);
+    if {may_give_to_owner outbox} then
+        execute format('alter table %s owner to %s', outbox.replays, outbox.owner);
+    end if;
+end loop;
+end;
+
 -- name: untuned
 -- Runs a statement on the table, or on each partition that stores rows, unless it has autovacuum parameters already.
 do $do$

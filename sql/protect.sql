@@ -14,9 +14,14 @@
     select from pg_proc where proname = 'outboxd_exclude_this_table_from_your_migrations' and proargtypes[0] = {column}.reltype
 )
 
+-- part: may_give_to_owner
+-- True if PostgreSQL lets this role give a new object to the role `owner` of the record {column}. A superuser always may.
+-- For any other role, the new owner must be able to create objects in the record's `schema`.
+current_setting('is_superuser') = 'on' or has_schema_privilege({column}.owner::oid, {column}.schema::oid, 'create')
+
 -- name: guard
 -- Runs {statement}, which is a text for format(), with the table's schema and row type, if the table lacks its guard.
--- The table's owner gets the function, so that it can drop it. PostgreSQL allows that only if the owner could create it.
+-- The table's owner gets the function, so that it can drop it.
 do $do$
 declare
     outbox record;
@@ -28,7 +33,7 @@ for outbox in
 loop
     execute format($sql$
 {statement}$sql$, outbox.schema, outbox.row_type);
-    if current_setting('is_superuser') = 'on' or has_schema_privilege(outbox.owner::oid, outbox.schema::oid, 'create') then
+    if {may_give_to_owner outbox} then
         execute format(
             'alter function %s.outboxd_exclude_this_table_from_your_migrations(%s) owner to %s',
             outbox.schema, outbox.row_type, outbox.owner
@@ -76,7 +81,8 @@ for granted in
         object.oid::regclass as object,
         case privilege.grantee when 0 then 'public' else privilege.grantee::regrole::text end as visitor
     from pg_class as object
-    join pg_default_acl on defaclrole = relowner and defaclnamespace in (0, relnamespace)
+    join pg_default_acl on (defaclrole = relowner or pg_get_userbyid(defaclrole) = current_user)
+        and defaclnamespace in (0, relnamespace)
         and defaclobjtype::text = case relkind when 'S' then 'S' else 'r' end
     cross join aclexplode(defaclacl) as privilege
     where is_new

@@ -44,18 +44,6 @@ select
 select bool_and(has_table_privilege(to_regclass($table), privilege)) as is_usable
 from unnest(array['select', 'insert', 'update', 'delete']) as privilege
 
--- name: may_create_table
--- Returns whether this role may create the checkpoint table.
--- Locks: none.
--- $schema text: the outbox's schema, or null if its name has none
-select coalesce(has_schema_privilege(coalesce($schema, current_schema()::text), 'create'), false) as may_create
-
--- name: table_lock
--- Lets one replay at a time create the checkpoint table, because `create table if not exists` fails while another
--- session is creating the same table.
--- Locks: an advisory lock, until the transaction ends. The statement waits for it.
-select pg_advisory_xact_lock(hashtextextended('outboxd init replays', 0))
-
 -- name: read
 -- Returns the checkpoint of a replay that was interrupted.
 -- Index: primary key. Locks: none.

@@ -1,4 +1,4 @@
--- How far each unfinished replay has come. The first replay creates it, beside the outbox. Idempotent.
+-- How far each unfinished replay has come. The table lives beside the outbox. Idempotent.
 
 create table if not exists {replays} (
     vhost     text        not null,

@@ -44,7 +44,8 @@ use std::time::Duration;
 use crate::config::{Settings, TableName};
 use crate::diagnosis::split::{self, OtherRoutes};
 use crate::error::{Error, Kind, Result};
-use crate::outbox::operate::{checkpoint, published, report_hidden_rows};
+use crate::outbox::operate::{published, report_hidden_rows};
+use crate::outbox::table::replays;
 use crate::outbox::{Filter, Outbox, inspect};
 
 pub use rows::Rows;
@@ -164,10 +165,10 @@ impl Replay {
     /// [`allow_nonempty`](Self::allow_nonempty) be set.
     ///
     /// # Errors
-    /// Fails if a server cannot be reached or denies access, if the queue does not exist, if its name or the rate is
-    /// invalid, if `retention` is zero, if row security allows the role no row, or if the settings have no routes
-    /// while a working relay has some. The checkpoint survives an error,
-    /// except that a missing queue's checkpoints are deleted.
+    /// Fails if a server cannot be reached or denies access, if the queue or the checkpoint table does not exist, if
+    /// the queue's name or the rate is invalid, if `retention` is zero, if row security allows the role no row, or if
+    /// the settings have no routes while a working relay has some. The checkpoint survives an error, except that a
+    /// missing queue's checkpoints are deleted.
     ///
     /// `Ok` alone does not mean that every event was sent, so check [`Replayed::is_complete`].
     pub fn run_with(
@@ -219,8 +220,8 @@ impl Replayed {
     }
 }
 
-/// Returns the SQL that creates the checkpoint table for this outbox. The first replay runs this SQL itself, if its
-/// database role has the privileges.
+/// Returns the SQL that creates the checkpoint table for this outbox. It is a part of
+/// [`outbox::schema_sql`](crate::outbox::schema_sql), and `outboxd init` runs it too.
 pub fn schema_sql(table: &TableName) -> String {
-    checkpoint::schema_sql(table)
+    replays::create(table)
 }

@@ -51,7 +51,7 @@ pub(super) fn command() -> Command {
         .arg(switch("restart", "start from the beginning instead of resuming an interrupted replay"))
         .arg(switch("dry-run", "count the events that would be sent, and send nothing"))
         .arg(
-            switch("print-schema", "print the SQL that creates the table for replay's checkpoints")
+            switch("print-schema", "print the part of init's SQL that creates the table for checkpoints")
                 .conflicts_with("to"),
         )
         .arg(filter::json());

@@ -7,19 +7,14 @@ use std::time::{Duration, Instant};
 use postgres::error::SqlState;
 
 use super::published::Span;
-use super::query::{Query, if_denied};
-use crate::config::TableName;
-use crate::error::remedy::Remedy;
+use super::query::Query;
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::session::DatabaseSession;
-use crate::outbox::sql::{
-    self, ClientExt, Values, bigint, quoted_replays, quoted_table, render, schema, values,
-};
-use crate::outbox::table::protect;
-use crate::shell;
+use crate::outbox::sql::{self, ClientExt, Values, bigint, quoted_replays, quoted_table, values};
+use crate::outbox::table::replays;
 
 const WHAT: &str = "accessing the replay's checkpoint";
 const LOCKING: &str = "holding the replay's lock";
@@ -45,12 +40,6 @@ pub(crate) struct CheckpointStore {
     /// The session that holds the advisory lock. Its open transaction holds no snapshot and locks no row.
     lock: Option<DatabaseSession>,
     renewed: Instant,
-    has_table: bool,
-}
-
-pub(crate) fn schema_sql(table: &TableName) -> String {
-    let create = render(schema!("0011_replays"), &[("replays", &quoted_replays(table))]);
-    protect::create_closed(&sql::replays_table(table), &create)
 }
 
 impl CheckpointStore {
@@ -58,7 +47,7 @@ impl CheckpointStore {
     pub(crate) fn new(mut outbox: Outbox, vhost: String, queue: String, selection: String) -> Self {
         outbox.pool.is_sharing = true;
         let key = values![vhost, queue, selection];
-        Self { outbox, key, lock: None, renewed: Instant::now(), has_table: false }
+        Self { outbox, key, lock: None, renewed: Instant::now() }
     }
 
     /// Takes the lock on the queue. Returns false if another replay holds the lock.
@@ -92,16 +81,19 @@ impl CheckpointStore {
         })
     }
 
-    /// Reads the replay's checkpoint, if there is one. Call this before the first write. Fails if the role lacks
-    /// privileges on the checkpoint table.
+    /// Reads the replay's checkpoint, if there is one. Fails if the checkpoint table is missing, or if the role
+    /// lacks privileges on it.
     pub(crate) fn load(&mut self) -> Result<Option<Checkpoint>> {
         let table = quoted_replays(self.outbox.table());
         let denied = Error::new(Kind::Denied(Server::Database), format!("{WHAT} is not permitted"))
             .with_remedy(format!("the role needs the privileges select, insert, update, delete on {table}"));
         match Query::new(WHAT, sql::replay::TABLE, values![table]).row(&mut self.outbox)?.get("is_usable")? {
-            Some(true) => self.has_table = true,
+            Some(true) => {}
             Some(false) => return Err(denied),
-            None => return Ok(None),
+            None => {
+                let missing = replays::missing(self.outbox.table());
+                return Err(Error::new(Kind::Configuration, missing.text).with_remedy(missing.steps));
+            }
         }
 
         let found = Query::new(WHAT, sql::replay::READ, self.key.clone()).rows(&mut self.outbox)?;
@@ -114,11 +106,7 @@ impl CheckpointStore {
         }))
     }
 
-    /// Saves the checkpoint, and first creates the checkpoint table if it is missing.
     pub(crate) fn save(&mut self, checkpoint: &Checkpoint) -> Result<()> {
-        if !self.has_table {
-            self.create_table()?;
-        }
         let parameters = values![
             began = checkpoint.span.began,
             after_id = checkpoint.span.after,
@@ -128,31 +116,6 @@ impl CheckpointStore {
             held_keys = checkpoint.held_keys.iter().cloned().collect::<Vec<_>>(),
         ];
         self.write(sql::replay::SAVE, parameters)
-    }
-
-    /// Creates the checkpoint table. A dry run only finds out whether the role may do so.
-    fn create_table(&mut self) -> Result<()> {
-        let what = "creating the table for checkpoints";
-        let print = shell::outboxd("replay --print-schema", self.outbox.table());
-        let remedy =
-            Remedy::step("have the outbox's owner run, in the outbox's database, the SQL from:", print);
-        if self.lock.is_some() {
-            Query::new(what, schema!("0011_replays"), values![])
-                .changing()
-                .after(sql::replay::TABLE_LOCK)
-                .rows(&mut self.outbox)
-                .map_err(|error| if_denied(error, Some(remedy)))?;
-        } else {
-            let schema = values![schema = self.outbox.table().schema.clone()];
-            let query = Query::new(what, sql::replay::MAY_CREATE_TABLE, schema);
-            let may_create: bool = query.row(&mut self.outbox)?.get("may_create")?;
-            if !may_create {
-                let denied = Error::new(Kind::Denied(Server::Database), format!("{what} is not permitted"));
-                return Err(denied.with_remedy(remedy));
-            }
-        }
-        self.has_table = true;
-        Ok(())
     }
 
     pub(crate) fn delete(&mut self) -> Result<()> {
@@ -167,7 +130,7 @@ impl CheckpointStore {
     }
 
     fn write(&mut self, statement: &str, parameters: Values<'static>) -> Result<()> {
-        if self.lock.is_some() && self.has_table {
+        if self.lock.is_some() {
             // The lock is checked before every write. If it was lost, the checkpoint may now belong to another replay.
             self.keep_lock(Duration::ZERO)?;
             Query::new(WHAT, statement, parameters.or(&self.key)).changing().rows(&mut self.outbox)?;

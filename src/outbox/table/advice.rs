@@ -4,7 +4,7 @@ use super::ddl::Index;
 use super::definition::{Relation, TableDefinition};
 use super::order::Trigger;
 use super::zones::{self, Age};
-use super::{QueryResult, check, ids, index, installed, order, partition, protect, row_security};
+use super::{QueryResult, check, ids, index, installed, order, partition, protect, replays, row_security};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
@@ -124,6 +124,9 @@ pub(super) fn full(
     findings.extend(order::findings(connection, definition, trigger)?);
     findings.extend(check::status_default(connection, definition)?);
     findings.extend(connection.ask("", |client| protect::findings(client, table, &relation))?);
+    if relation.lacks_replays {
+        findings.push(replays::missing(table));
+    }
     if relation.is_partitioned {
         findings.extend(partition::findings(connection, table)?);
     } else {

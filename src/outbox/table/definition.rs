@@ -308,6 +308,8 @@ pub(super) struct Relation {
     pub(super) has_lost_key: bool,
     /// This is true if a plain DROP TABLE would succeed, although the table is not the application's own.
     pub(super) lacks_guard: bool,
+    /// This is true if the table exists, and the one for the checkpoints of its replays does not.
+    pub(super) lacks_replays: bool,
     /// This is true if ANALYZE copies payloads into `pg_stats`, and `init` can end that.
     pub(super) samples_payloads: bool,
     /// The statement that takes TRIGGER and REFERENCES from the roles other than the owner, if any has them.
@@ -321,12 +323,12 @@ impl Relation {
     pub(super) fn read(client: &mut Client, table: &TableName) -> QueryResult<Self> {
         let row = client.row(
             &sql::with_parts(sql::table::RELATION),
-            values![table = quoted_table(table), schema = &table.schema],
+            values![table = quoted_table(table), schema = &table.schema, replays = sql::quoted_replays(table)],
         )?;
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
         Ok(from_row!(row => Self {
-            is_partitioned, has_autovacuum, rewrites_updates, has_lost_key, lacks_guard, samples_payloads,
-            revoke_triggers, revoke_own_triggers, unsupported; table
+            is_partitioned, has_autovacuum, rewrites_updates, has_lost_key, lacks_guard, lacks_replays,
+            samples_payloads, revoke_triggers, revoke_own_triggers, unsupported; table
         }))
     }
 

@@ -12,6 +12,7 @@ mod installed;
 pub(crate) mod order;
 mod partition;
 pub(crate) mod protect;
+pub(crate) mod replays;
 pub(crate) mod row_security;
 pub(crate) mod schema;
 pub(super) mod sequence;

@@ -19,7 +19,7 @@ use super::installed::{self, Body, Installed};
 use super::order::{self, Trigger};
 use super::wait::{self, PAUSE, WAIT_MAX};
 use super::zones::{self, Age};
-use super::{QueryResult, check, elsewhere, ids, partition, protect, sequence};
+use super::{QueryResult, check, elsewhere, ids, partition, protect, replays, sequence};
 use crate::config::{Database, Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::remedy::{Remedy, ShellCommand};
@@ -37,8 +37,8 @@ const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The printed SQL begins with this comment.
 const ABOUT_FILE: &str = "\
 -- This file makes the outbox of outboxd: a table, eight partial indexes, a trigger that keeps the order of each key,
--- and the functions that append and cancel events. It can be applied again: it then adds what the table lacks, and
--- updates the functions.
+-- the functions that append and cancel events, and a second table for the checkpoints of replays. It can be applied
+-- again: it then adds what is missing, and updates the functions.
 --
 -- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the
 -- file outside a transaction, as psql does by default. Writers then wait while an index is built, unless you add the
@@ -62,8 +62,8 @@ const ABOUT_FUNCTIONS: &str = "\
 pub enum Initialised {
     /// The table did not exist, and was created.
     Created,
-    /// The table existed. `init` added missing columns, indexes, functions, the trigger or autovacuum parameters,
-    /// updated a function, advanced the id sequence, or protected the table.
+    /// The table existed. `init` added missing columns, indexes, functions, the trigger, autovacuum parameters or the
+    /// replays' table, updated a function, advanced the id sequence, or protected the table.
     Completed,
     /// The table existed, and `init` changed nothing.
     Unchanged,
@@ -101,7 +101,7 @@ pub(crate) fn schema_sql_in_zone(table: &TableName, time_zone: Option<&str>) -> 
     )
 }
 
-/// Returns the SQL that creates the table with its indexes, and protects it.
+/// Returns the SQL that creates the table with its indexes and the replays' table, and protects them.
 fn create_table(table: &TableName) -> String {
     // The table is closed before it gets its indexes, which show later runs of this SQL that it is no longer new.
     let parts = [
@@ -110,6 +110,7 @@ fn create_table(table: &TableName) -> String {
         protect::no_statistics(table),
         protect::guard(table),
         ddl::named(ddl::VALIDATION, table),
+        replays::create(table),
         ddl::indexes_create(table),
     ];
     parts.join("\n") + &ddl::autovacuum(table)
@@ -232,7 +233,7 @@ fn upgrade(client: &mut Client, statement: &str) -> QueryResult<bool> {
     }
 }
 
-/// The changes that `init` has to make to the table's functions.
+/// The changes that `init` has to make beside the table: to its functions, and to the replays' table.
 #[derive(Default)]
 struct FunctionChanges {
     /// An error in any of these statements ends `init`.
@@ -492,9 +493,12 @@ impl Init<'_, '_> {
             (Caller::Application, None) if with_trigger.is_empty() => {}
             (Caller::Application, None) => changes.upgrades.push(with_trigger.join("\n")),
         }
+        let statements = if is_command { &mut changes.required } else { &mut changes.upgrades };
         if relation.lacks_guard {
-            let statements = if is_command { &mut changes.required } else { &mut changes.upgrades };
             statements.push(protect::guard(table));
+        }
+        if relation.lacks_replays {
+            statements.push(replays::create(table));
         }
         Ok(changes)
     }

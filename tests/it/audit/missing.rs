@@ -197,10 +197,6 @@ fn audit_and_replay_name_each_privilege_that_they_lack() {
     // A dry run fails wherever the replay would.
     let replays = [format!("{} --dry-run", as_role(&pipe())), as_role(&pipe())];
     for replay in &replays {
-        shop.says(77, replay, &["replay --print-schema"]);
-    }
-    shop.sql(&shop.run(0, "outboxd replay --print-schema").stdout);
-    for replay in &replays {
         shop.says(77, replay, &["privileges select, insert, update, delete"]);
     }
     shop.sql(&format!("grant select, insert, update, delete on event_outbox_replays to {role}"));

@@ -57,7 +57,7 @@ fn events_lost_with_a_deleted_queue_are_found_and_replayed_to_that_queue_only() 
     shop.says(78, &pipe(), &["have the consumer declare it"]);
     shop.world.broker.declare_queue(&shop.queue, &[]);
     shop.says(0, &format!("{} --dry-run", pipe()), &["would have sent 700 events"]);
-    assert_eq!(shop.text("to_regclass('event_outbox_replays') is null"), "true");
+    assert_eq!(shop.text("select count(*) from event_outbox_replays"), "0");
     shop.json(0, &pipe(), json!({ "sent": 700 }));
     // The pipe runs again before the consumer has caught up, as it would under cron.
     shop.says(75, &pipe(), &["still holds messages (700)", "--allow-nonempty"]);
@@ -167,11 +167,31 @@ fn the_library_counts_a_named_event_that_is_gone_also_beside_a_filter() {
     assert_eq!(counts(&replay), (0, 1, false));
 }
 
+/// A subscriber of logical replication has only the tables that `init` or its SQL creates.
+#[test]
+fn a_replay_creates_no_table_and_names_init() {
+    let mut shop = Shop::with(1);
+    for create in ["outboxd init", "outboxd init --print", "outboxd replay --print-schema"] {
+        shop.sql("drop table event_outbox_replays");
+        for line in [REPLAY.to_owned(), format!("{REPLAY} --dry-run")] {
+            shop.says(78, &line, &["needs the table event_outbox_replays", "outboxd init"]);
+        }
+        shop.says(0, "outboxd check || true", &["needs the table event_outbox_replays"]);
+        assert_eq!(shop.text("to_regclass('event_outbox_replays') is null"), "true");
+
+        let printed = shop.run(0, create).stdout;
+        if create.contains("--print") {
+            shop.sql(&printed);
+        }
+        shop.run(0, REPLAY);
+        assert_eq!(shop.arrivals(), named([1]));
+    }
+}
+
 #[test]
 fn the_library_replays_nothing_for_a_role_without_a_policy() {
     let mut shop = Shop::with(1);
     let role = shop.world.create_role("select");
-    shop.sql(&shop.run(0, "outboxd replay --print-schema").stdout);
     shop.sql(
         "grant all on event_outbox_replays to public; alter table event_outbox enable row level security",
     );

@@ -28,7 +28,7 @@ fn world_with_work() -> (World, String) {
 
 fn contents(world: &mut World) -> String {
     let all = "select concat(array(select e from event_outbox e order by id), array(select m from mails m),
-        to_regclass('event_inbox'), to_regclass('event_outbox_replays'))";
+        to_regclass('event_inbox'), array(select r from event_outbox_replays r))";
     world.client.query_one(all, &[]).unwrap().get(0)
 }
 

@@ -12,7 +12,7 @@ fn commands_fail_without_a_policy_and_warn_if_a_policy_may_hide_rows() {
     let reading = ["list", "show 1", &replay];
     let changing = ["retry --all --dry-run", "skip --all --dry-run", "purge --older-than 1s --dry-run"];
     let role = world.create_role("select, update, delete");
-    world.sql(&format!("grant create on schema public to {}", role.name));
+    world.sql(&format!("grant all on event_outbox_replays to {}", role.name));
     world.database.url = role.url;
     world.sql("alter table event_outbox enable row level security");
     let (fails, warns, is_quiet) = ((true, true), (false, true), (false, false));

@@ -85,6 +85,29 @@ fn a_member_of_an_owner_that_may_create_nothing_can_add_the_guard() {
 }
 
 #[test]
+fn the_replays_table_gets_the_schema_and_the_owner_of_the_outbox_and_is_closed_to_public() {
+    for is_printed in [false, true] {
+        let mut world = World::new();
+        let owner = world.create_role("select").name;
+        world.sql(&format!(
+            "drop table event_outbox_replays; alter table event_outbox owner to {owner};
+            alter default privileges grant all on tables to public;
+            create schema first; set search_path = first, public; alter database {} set search_path = first, public",
+            world.database.name
+        ));
+        if is_printed {
+            world.sql(&world.outboxd(&["replay", "--print-schema"]).stdout);
+        } else {
+            init(&world, 0);
+        }
+        let sql = "select relowner::regrole::text, has_table_privilege('public', oid, 'select')
+            from pg_class where oid = 'public.event_outbox_replays'::regclass";
+        let row = world.client.query_one(sql, &[]).unwrap();
+        assert_eq!((row.get(0), row.get(1)), (owner, false));
+    }
+}
+
+#[test]
 fn the_migrations_of_an_application_can_still_drop_its_own_table() {
     for complete in [COMMAND, PRINTED] {
         let mut world = empty();
@@ -159,8 +182,6 @@ fn new_tables_are_closed_to_visitors_and_an_open_outbox_fails_check() {
         let mut world = with_web_api(&server);
         create(&mut world, &[]);
         create(&mut world, &["--inbox"]);
-        let replays = world.outboxd(&["replay", "--print-schema"]).stdout;
-        world.sql(&replays);
         for statement in [
             APPEND,
             "select payload from event_outbox",
@@ -180,7 +201,6 @@ fn new_tables_are_closed_to_visitors_and_an_open_outbox_fails_check() {
         world.sql("grant select on event_inbox, event_outbox_replays to authenticated");
         create(&mut world, &[]);
         create(&mut world, &["--inbox"]);
-        world.sql(&replays);
         for statement in [APPEND, "table event_inbox", "table event_outbox_replays"] {
             assert!(may(&mut world, "authenticated", statement), "{statement}");
         }
