@@ -10,7 +10,8 @@
 
 -- part: lacks_guard
 -- True if the table in the row {column} of pg_class should have the function of schema/0019_guard.sql, and does not.
-{is_ours {column}} and not exists (
+-- That concerns an outbox that is ours, and the two tables of an inbox.
+({is_ours {column}} or {column}.relname in ('event_inbox', 'event_inbox_purged')) is true and not exists (
     select from pg_proc where proname = 'outboxd_exclude_this_table_from_your_migrations' and proargtypes[0] = {column}.reltype
 )
 

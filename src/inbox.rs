@@ -54,22 +54,35 @@ const BATCH: u64 = 1_000;
 /// A purge caps `older_than` at 1,000 years, because a greater age could overflow PostgreSQL's range of timestamps.
 const AGE_MAX: Duration = Duration::from_secs(365_250 * 24 * 60 * 60);
 
-/// Returns the SQL that [`init_with`] runs to create the inbox's tables.
+/// The inbox's tables, each with the statement that creates it.
+const TABLES: [(&str, &str); 2] =
+    [("event_inbox", schema!("0005_inbox")), ("event_inbox_purged", schema!("0010_inbox_purged"))];
+
+/// Returns the SQL that [`init_with`] runs to create the inbox's tables, and to make a plain `drop table` of them fail.
 pub fn schema_sql() -> &'static str {
-    static SQL: LazyLock<String> = LazyLock::new(|| {
-        let create =
-            |name: &str, sql| protect::create_closed(&TableName { schema: None, name: name.into() }, sql);
-        [
-            create("event_inbox", schema!("0005_inbox")),
-            create("event_inbox_purged", schema!("0010_inbox_purged")),
-        ]
-        .join("\n")
-    });
+    static SQL: LazyLock<String> = LazyLock::new(|| [tables_sql(), guards_sql()].join("\n"));
     &SQL
+}
+
+fn tables_sql() -> String {
+    TABLES.map(|(name, create)| protect::create_closed(&table(name), create)).join("\n")
+}
+
+/// An inbox that a migration has dropped looks like a consumer that has lost all events, and a replay would then have
+/// each event handled twice.
+fn guards_sql() -> String {
+    TABLES.map(|(name, _)| protect::guard(&table(name))).join("\n")
+}
+
+fn table(name: &str) -> TableName {
+    TableName { schema: None, name: name.into() }
 }
 
 /// Creates the inbox's tables if they do not exist. The database needs no outbox table. Several processes may call this
 /// at the same time.
+///
+/// Each table gets a function that depends on it, so that a generated migration cannot drop the table. If the tables
+/// exist and the role may not add those functions, the call only logs a warning.
 ///
 /// # Errors
 /// Fails if the database cannot be reached or returns an error.
@@ -79,10 +92,23 @@ pub fn init_with(settings: &Settings) -> Result<()> {
 
 pub(crate) fn init(database: &Database) -> Result<()> {
     let mut session = SessionOpener::default().open(database)?;
-    session.change("creating the inbox", |client| {
-        client.rows(sql::inbox::LOCK, values![])?;
-        client.batch_execute(schema_sql())
-    })
+    let mut run = |what, statements: String| {
+        session.change(what, move |client| {
+            client.rows(sql::inbox::LOCK, values![])?;
+            client.batch_execute(&statements)
+        })
+    };
+    run("creating the inbox", tables_sql())?;
+
+    // Consumers that share an inbox may each run this with a role of their own, and only one of them owns the tables.
+    match run("keeping migrations from dropping the inbox", guards_sql()) {
+        Err(error) if matches!(error.kind(), Kind::Denied(_)) => {
+            let init = ShellCommand::new("outboxd init --inbox");
+            log::warn!("{}", error.with_remedy(Remedy::step("as the inbox's owner, run:", init)));
+            Ok(())
+        }
+        guarded => guarded,
+    }
 }
 
 /// Returns true if `consumer` has not handled this event before, and then records the event as handled in the caller's

@@ -22,7 +22,7 @@ const ABOUT_STATISTICS: &str = "\
 ";
 
 const ABOUT_GUARD: &str = "\
--- This block keeps a generated migration from dropping the table with its unsent events.
+-- This block keeps a generated migration from dropping the table.
 ";
 
 /// Returns the SQL that keeps visitors from an outbox that has just been created.
@@ -47,8 +47,8 @@ fn closing(table: &TableName, is_new: &str, statement: &str) -> String {
     [ABOUT_CLOSING, &ddl::named(before, table), statement, &ddl::named(after, table), "\n"].concat()
 }
 
-/// Returns the SQL that makes a plain DROP TABLE fail. It does nothing for a table that is the application's own.
-pub(super) fn guard(table: &TableName) -> String {
+/// Returns the SQL that makes a plain DROP TABLE fail. It does nothing for an outbox that is the application's own.
+pub(crate) fn guard(table: &TableName) -> String {
     let statement = render(schema!("0019_guard"), &[("schema", "%s"), ("row_type", "%s")]);
     let block = with_parts(sql::protect::GUARD).replace("{statement}", &statement);
     ddl::named(&format!("{ABOUT_GUARD}{block}\n"), table)

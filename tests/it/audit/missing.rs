@@ -126,7 +126,7 @@ fn audit_reads_an_inbox_in_another_database_without_printing_its_password() {
     shop.says(78, &format!("INBOX_URL={url} {AUDIT}"), &["has no row of consumer \"billing\"", &theirs.name]);
     shop.sql("insert into event_inbox values ('billing', 'purged long ago')");
     shop.says(78, AUDIT, &["no event that is still in event_outbox", "--type"]);
-    shop.sql("drop table event_inbox");
+    shop.sql("drop table event_inbox cascade");
     super::receive(&mut theirs.connect(), "billing", "e1");
     for (code, before, flags, words) in [
         (78, String::new(), String::new(), "--inbox-url"),
@@ -166,7 +166,7 @@ fn the_audit_metrics_file_reports_the_counts_or_the_failure() {
 fn audit_and_replay_work_on_old_outbox_and_inbox_schemas_after_init() {
     let mut shop = Shop::on(World::on(Servers::shared().database(), Servers::shared().amqp_url()));
     shop.sql(
-        "drop table event_inbox_purged;
+        "drop table event_inbox_purged cascade;
          create table event_outbox (
              id serial primary key, event_id char(26), event_type varchar(400), payload jsonb, status varchar(20),
              created_at timestamp, last_retried_at timestamp, expired_at timestamptz, fail_count bigint);

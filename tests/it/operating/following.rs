@@ -64,7 +64,7 @@ fn show_names_the_cutoff_of_the_inbox_only_for_an_older_event() {
     assert!(!shown(&world).contains("cutoff"));
     world.sql("update event_outbox set created_at = '2025-12-31'");
     assert!(shown(&world).contains("cutoff, 2026-01-01T00:00:00.000Z"));
-    world.sql("drop table event_inbox_purged");
+    world.sql("drop table event_inbox_purged cascade");
     assert!(shown(&world).contains("handled at"));
 }
 

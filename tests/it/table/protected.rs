@@ -7,7 +7,7 @@ use super::partitioned::layout;
 use super::shapes::{complaints, init};
 use crate::harness::{Postgres, PostgresOptions, Servers, manual};
 use crate::released::releases::{TABLES, stored};
-use crate::world::World;
+use crate::world::{World, outboxd_on};
 
 const GUARD: &str = "outboxd_exclude_this_table_from_your_migrations";
 
@@ -58,6 +58,37 @@ fn a_plain_drop_table_fails_and_the_manual_still_removes_the_outbox() {
 }
 
 #[test]
+fn a_plain_drop_of_a_new_or_earlier_inbox_fails_and_the_manual_still_removes_it() {
+    let removal = manual::blocks_under(include_str!("../../../docs/upgrade.md"), "Remove outboxd")[1];
+    for create in [COMMAND, PRINTED] {
+        for before in [String::new(), stored(TABLES[5])] {
+            let mut world = empty();
+            world.database.connect().batch_execute(&before).unwrap();
+            create(&mut world, &["--inbox"]);
+            create(&mut world, &["--inbox"]);
+            for table in ["event_inbox", "event_inbox_purged"] {
+                let error = world.client.batch_execute(&format!("drop table {table}")).unwrap_err();
+                assert!(error.as_db_error().unwrap().detail().unwrap().contains(GUARD), "{error:?}");
+            }
+            world.sql(removal);
+            world.client.batch_execute("table event_inbox").unwrap_err();
+        }
+    }
+}
+
+#[test]
+fn a_second_consumer_that_does_not_own_an_earlier_inbox_is_only_warned_of_the_missing_guard() {
+    let mut world = empty();
+    world.database.connect().batch_execute(&stored(TABLES[5])).unwrap();
+    let second = world.create_role("select");
+    world.sql(&format!("grant create on schema public to {}", second.name));
+    let output = outboxd_on(&second.url, &["init", "--inbox"]);
+    assert!(output.code == Some(0) && output.stderr.contains("as the inbox's owner"), "{output:?}");
+    COMMAND(&mut world, &["--inbox"]);
+    assert_eq!(outboxd_on(&second.url, &["init", "--inbox"]).stderr, "");
+}
+
+#[test]
 fn the_table_of_an_earlier_release_gets_its_guard_from_init() {
     for table in &TABLES[..3] {
         let mut world = empty();
@@ -67,7 +98,7 @@ fn the_table_of_an_earlier_release_gets_its_guard_from_init() {
         world.sql(&format!("alter table event_outbox owner to {owner}"));
         init(&world, 0);
         assert_guarded(&mut world);
-        world.sql(&format!("set role {owner}; drop function {GUARD}"));
+        world.sql(&format!("set role {owner}; drop function {GUARD}(event_outbox)"));
     }
 }
 
@@ -126,8 +157,13 @@ fn the_restore_of_the_manual_works_with_an_older_dump_and_a_plain_one_is_noticed
     world.sql(&format!(
         "select outbox_append('t', '{{}}'); update event_outbox set status = 'PUBLISHED'; drop function {GUARD}"
     ));
+    world.sql(concat!(
+        include_str!("../../../sql/schema/0005_inbox.sql"),
+        include_str!("../../../sql/schema/0010_inbox_purged.sql")
+    ));
     let dump = server.dump(&world.database.url);
     init(&world, 0);
+    COMMAND(&mut world, &["--inbox"]);
 
     server.try_restore(&dump, &world.database.url, &["--clean", "--if-exists"]).unwrap_err();
     assert_eq!(world.published(), 2);
