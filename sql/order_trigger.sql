@@ -1,4 +1,4 @@
--- These statements install the trigger that keeps the order of a key (schema/0026_order_at_commit.sql), and find the set-ups
+-- These statements install the trigger that keeps the order of a key (schema/0028_order_at_commit.sql), and find the set-ups
 -- that defeat it. The SQL that `init --print` writes contains the parts, so they follow the rules of functions.sql.
 -- The parts refer to `outbox`, which is the table's oid, and to `orderer`, which is the oid of the trigger's function.
 

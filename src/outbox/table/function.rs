@@ -17,7 +17,7 @@ const BODY: &str = "$body$";
 
 /// These are the fingerprints of all bodies that a release has installed, as the SQL part `installed` computes them.
 /// Any other body is somebody's edit, and is never replaced. A new file in `sql/schema` needs its entry here.
-pub(super) const FINGERPRINTS: [&str; 13] = [
+pub(super) const FINGERPRINTS: [&str; 14] = [
     "773ef7aa9ee24772", // 0004_append
     "48c65aef0da0fa35", // 0006_notify
     "c8e75bbd803af088", // 0009_lock_keys
@@ -31,6 +31,7 @@ pub(super) const FINGERPRINTS: [&str; 13] = [
     "5827b6a5224a79de", // 0024_cancel
     "e9284d03edf09fa2", // 0025_append
     "de8eadb75b58136e", // 0026_order_at_commit
+    "ca54b78ea221e3fe", // 0028_order_at_commit
 ];
 
 /// An SQL function that `init` creates in the table's schema.
@@ -115,7 +116,7 @@ impl Function {
             Self::LockKeys => schema!("0009_lock_keys"),
             Self::AppendOrdered => schema!("0012_append_ordered"),
             Self::Append | Self::AppendBytes => schema!("0025_append"),
-            Self::Order => schema!("0026_order_at_commit"),
+            Self::Order => schema!("0028_order_at_commit"),
             Self::Cancel => schema!("0024_cancel"),
         }
     }

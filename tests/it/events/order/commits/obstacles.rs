@@ -138,11 +138,46 @@ fn a_trigger_of_the_user_that_freezes_the_id_fails_only_a_commit_that_is_overtak
 }
 
 #[test]
-fn a_commit_that_a_cached_sequence_keeps_from_a_higher_id_names_that_cause() {
-    let mut world = shop("");
-    world.sql("alter table event_outbox alter id set cache 20");
-    let said = conflict(&mut world, &append("b", "k"), &append("a", "k")).unwrap();
-    assert!(said.contains("has a cache"), "{said}");
+fn a_commit_that_cannot_get_a_new_id_succeeds_if_the_event_that_has_overtaken_it_is_finished() {
+    for table in ["", layout(), &own_table("serial primary key").replace("varchar(20)", "char(10)")] {
+        let mut world = with_own_trigger(table, "new.id := old.id");
+        for slow in [append("b", "k"), append("x", "other") + &append("b", "k")] {
+            for (status, fails) in [
+                ("PUBLISHED", false),
+                ("SKIPPED", false),
+                ("EXPIRED", false),
+                ("FAILED", true),
+                ("DEAD", true),
+            ] {
+                let change = match status {
+                    "PUBLISHED" => PUBLISH.into(),
+                    _ => format!("update event_outbox set status = '{status}'"),
+                };
+                let said = conflict(&mut world, &slow, &(append("a", "k") + &change));
+                assert_eq!(said.is_some(), fails, "{status} in {table}: {said:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn sessions_with_cached_ids_commit_their_events_of_a_key_in_order() {
+    for table in ["", layout()] {
+        let mut world = shop(table);
+        world.sql("alter table event_outbox alter id set cache 20");
+        let mut sessions = [writer(&world), writer(&world)];
+        for turn in 0..6 {
+            let events = append(&format!("{turn}a"), "k") + &append(&format!("{turn}b"), "k");
+            sessions[turn % 2].batch_execute(&events).unwrap();
+        }
+        assert_eq!(listed(&mut world, "event_id", "true"), "0a 0b 1a 1b 2a 2b 3a 3b 4a 4b 5a 5b", "{table}");
+
+        // Events that nothing has overtaken leave the cached ids alone.
+        let highest = |world: &mut World| listed(world, "id", "id = (select max(id) from event_outbox)");
+        let before = highest(&mut world);
+        sessions[0].batch_execute(&append("alone", "other")).unwrap();
+        assert_eq!(highest(&mut world), before, "{table}");
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 -- This function runs at the commit of a transaction that has written events with an ordering key. If another transaction
 -- has meanwhile committed an event of such a key with a higher id, this transaction's events of that key get new ids, in
--- their order. The function waits for no other writer. If an overtaken event cannot get a new id, the commit fails with
--- SQLSTATE 40001. At any other fault, the function warns, and the commit goes on.
+-- their order. The function waits for no other writer. If an event cannot get a new id although an unfinished one has
+-- overtaken it, the commit fails with SQLSTATE 40001. At any other fault, the function warns, and the commit goes on.
 -- It runs as the table's owner, so that a writer needs only INSERT. Its settings let one plan serve every size of the table.
 create or replace function {function}() returns trigger
 language plpgsql volatile security definer
@@ -31,6 +31,9 @@ begin
         -- These arrays have the table and the place of each event that needs a new id.
         late_tables oid[];
         late_places tid[];
+        -- With partitions, events get new ids before anything has shown that they are overtaken.
+        is_overtaken boolean;
+        cached_ids bigint;
         event record;
         usual_path text;
         new_id bigint;
@@ -114,7 +117,8 @@ begin
             where is_own and is_late and status = 'WAITING';
         end if;
 
-        if late_places is not null then
+        is_overtaken := late_tables is null;
+        while late_places is not null loop
             begin
                 -- Such a foreign key could fail the commit later, or lose its reference.
                 if exists (
@@ -125,6 +129,13 @@ begin
                     where tgrelid = outbox and confrelid = outbox and attname = 'id' and confupdtype <> 'c'
                 ) then
                     raise exception 'a foreign key refers to the column id without ON UPDATE CASCADE';
+                end if;
+                -- The ids that this session has cached may all be too low. Using them up leaves a gap, so it needs a reason.
+                select seqcache into cached_ids from pg_sequence where seqrelid = ids;
+                if is_overtaken and cached_ids > 1 then
+                    for n in 1..cached_ids loop
+                        exit when nextval(ids) > last_id;
+                    end loop;
                 end if;
                 for event in select * from unnest(late_tables, late_places) as late (relation, place) loop
                     perform set_config('search_path', usual_path, true);
@@ -138,30 +149,32 @@ begin
                     if new_id is null or new_id <= last_id then
                         set local search_path = pg_catalog, pg_temp;
                         raise exception using message = case
-                            when (select seqcache > 1 or seqincrement < 0 from pg_sequence where seqrelid = ids)
-                                then 'the sequence of the ids has a cache, or counts down'
+                            when (select seqincrement < 0 from pg_sequence where seqrelid = ids) then 'the sequence of the ids counts down'
                             else 'a trigger or a policy of the table has kept the old id'
                         end;
                     end if;
                 end loop;
                 set local search_path = pg_catalog, pg_temp;
+                obstacle := null;
+                exit;
             exception when others then
                 obstacle := sqlerrm;
             end;
-        end if;
-        -- With partitions, nothing has shown yet that an event is overtaken. An event that is published already has left
-        -- before ours, whatever its id is, so only the other rows are searched.
-        if obstacle is not null and late_tables is not null then
+
+            -- A finished event has left before ours, or never leaves, whatever its id is. So only an unfinished one makes
+            -- the obstacle matter.
             perform
             from (
                 select id, concat(ordering_key) collate "C" as key,
-                    (tableoid, ctid) in (select * from unnest(late_tables, late_places)) as is_late,
+                    (tableoid, ctid) in (
+                        select coalesce(relation, outbox), place from unnest(late_tables, late_places) as late (relation, place)
+                    ) as is_late,
                     case
                         when age(xmin) > age(own_xid::xid) then false
                         else pg_xact_status((own_xid::text::bigint + age(own_xid::xid) - age(xmin))::text::xid8) = 'in progress'
                     end as is_own
                 from {table}
-                where id between first_id and last_id and status <> 'PUBLISHED'
+                where id between first_id and last_id and status in ('WAITING', 'FAILED', 'DEAD')
                 order by id
             ) as later
             group by key
@@ -169,7 +182,9 @@ begin
             if not found then
                 obstacle := null;
             end if;
-        end if;
+            exit when obstacle is null or is_overtaken;
+            is_overtaken := true;
+        end loop;
         drawn := currval(ids);
     exception
         -- This session has drawn no id, so the rows have brought their own, as in a restore. They keep them.
