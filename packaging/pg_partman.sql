@@ -5,8 +5,10 @@
 -- repeating this until it returns 0:
 --     select partman.partition_data_time('outbox_history.event_outbox_published');
 --
--- Then run this every day:
+-- Then run both of these statements, now and every day. The second keeps the payloads of the new partitions out of pg_stats,
+-- where a secret would outlast its erasing.
 --     call partman.run_maintenance_proc();
+--     alter table outbox_history.event_outbox_published alter payload set statistics 0;
 -- If that job stops, new events go to the default partition, and the relay goes on. Move those out in the same way.
 --
 -- EXPIRED and SKIPPED events are in another partition, and still need `outboxd purge`.
@@ -32,6 +34,7 @@ select partman.create_parent(
 );
 -- With pg_partman 4.7, use this call instead:
 -- select partman.create_parent('outbox_history.event_outbox_published', 'published_at', 'native', 'daily');
+alter table outbox_history.event_outbox_published alter payload set statistics 0;
 insert into outbox_history.event_outbox_published overriding system value table outbox_history.event_outbox_before;
 drop table outbox_history.event_outbox_before;
 

@@ -23,6 +23,10 @@ select pg_try_advisory_lock(hashtextextended('outboxd init ' || $table, 0))
 -- writer. A build waits for every older snapshot in the database, and a timeout would leave an invalid index.
 select set_config('lock_timeout', '1h', false), pg_backend_pid() as pid
 
+-- name: wait_briefly
+-- Lowers the lock timeout again, for the statements that follow in the same transaction.
+set local lock_timeout = '1s'
+
 -- name: blockers
 -- Lists the transactions that block the session $pid, and those that hold a lock on the given table or its partitions.
 -- The statement needs no special privilege.

@@ -102,14 +102,24 @@ end
 $do$;
 
 -- part: samples_payloads
--- True if ANALYZE copies payloads of the table with the oid {column} into pg_stats, and `no_statistics` can end that. It cannot
--- if anything but a default or NOT NULL depends on the column, if another table stores the row type, or beside inheritance.
+-- True if pg_stats has or will get payloads of the table with the oid {column}, or of one of its partitions, and `no_statistics`
+-- can end that. It cannot if anything but a default or NOT NULL depends on the column, if another table stores the row type, or
+-- beside inheritance. A new partition does not inherit the column's statistics target.
 exists (
     select
     from pg_attribute
     join pg_class as root on root.oid = attrelid
-    where attrelid = {column} and attname = 'payload' and coalesce(attstattarget, -1) = -1
+    where attrelid = {column} and attname = 'payload' and coalesce(attstattarget, -1) <= 0
         and attinhcount = 0 and (root.relkind = 'p' or not root.relhassubclass)
+) and exists (
+    select
+    from pg_attribute as payload
+    join pg_class as member on member.oid = attrelid
+    join pg_namespace on pg_namespace.oid = relnamespace
+    where attrelid = any({partition_tree {column}}) and payload.attname = 'payload' and case coalesce(attstattarget, -1)
+        when -1 then true
+        when 0 then exists (select from pg_stats where schemaname = nspname and tablename = relname and attname = 'payload')
+    end
 ) and not exists (
     select
     from pg_attribute
@@ -128,6 +138,17 @@ exists (
     ) as dependents
     where attrelid = any({partition_tree {column}}) and attname = 'payload'
 )
+
+-- name: has_statistics
+-- Returns whether `no_statistics` has anything to do. Reads the catalog only.
+-- $table text: the table's quoted name
+select {samples_payloads outbox} as samples_payloads
+from (select to_regclass($table)::oid) as given (outbox)
+
+-- name: no_new_samples
+-- Keeps ANALYZE from copying further payloads into pg_stats, and leaves the old samples.
+-- Locks: none that keep readers or writers out.
+alter table {table} alter payload set statistics 0
 
 -- name: no_statistics
 -- Keeps ANALYZE from copying payloads into pg_stats, where a secret would outlast its erasing. Old samples would then stay

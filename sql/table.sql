@@ -169,7 +169,6 @@ select
         ) as has_lost_key,
     {lacks_guard pg_class} as lacks_guard,
     relation is not null and to_regclass($replays) is null as lacks_replays,
-    {samples_payloads outbox} as samples_payloads,
     {revoke_triggers true} as revoke_triggers,
     {revoke_own_triggers} as revoke_own_triggers
 from to_regclass($table) as relation

@@ -310,8 +310,6 @@ pub(super) struct Relation {
     pub(super) lacks_guard: bool,
     /// This is true if the table exists, and the one for the checkpoints of its replays does not.
     pub(super) lacks_replays: bool,
-    /// This is true if ANALYZE copies payloads into `pg_stats`, and `init` can end that.
-    pub(super) samples_payloads: bool,
     /// The statement that takes TRIGGER and REFERENCES from the roles other than the owner, if any has them.
     pub(super) revoke_triggers: Option<String>,
     /// That statement for only the tables whose owner's privileges the session's role has.
@@ -328,7 +326,7 @@ impl Relation {
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
         Ok(from_row!(row => Self {
             is_partitioned, has_autovacuum, rewrites_updates, has_lost_key, lacks_guard, lacks_replays,
-            samples_payloads, revoke_triggers, revoke_own_triggers, unsupported; table
+            revoke_triggers, revoke_own_triggers, unsupported; table
         }))
     }
 

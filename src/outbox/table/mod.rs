@@ -16,6 +16,7 @@ pub(crate) mod replays;
 pub(crate) mod row_security;
 pub(crate) mod schema;
 pub(super) mod sequence;
+mod statistics;
 mod trials;
 mod wait;
 pub(super) mod zones;

@@ -17,10 +17,6 @@ const ABOUT_CLOSING: &str = "\
 -- Default privileges, such as Supabase's, can open a new table to the visitors of a web API. This block closes it.
 ";
 
-const ABOUT_STATISTICS: &str = "\
--- This block keeps payloads out of pg_stats, where a secret would outlast its erasing. It rewrites no row.
-";
-
 const ABOUT_GUARD: &str = "\
 -- This block keeps a generated migration from dropping the table.
 ";
@@ -28,11 +24,6 @@ const ABOUT_GUARD: &str = "\
 /// Returns the SQL that keeps visitors from an outbox that has just been created.
 pub(super) fn close_new_outbox(table: &TableName) -> String {
     closing(table, "{is_new_outbox}", "")
-}
-
-/// Returns the SQL that keeps the table's payloads out of `pg_stats`.
-pub(super) fn no_statistics(table: &TableName) -> String {
-    ddl::named(&format!("{ABOUT_STATISTICS}{}\n", with_parts(sql::protect::NO_STATISTICS)), table)
 }
 
 /// Returns SQL that runs `create`, and takes the visitors' default privileges from `table` if that has created it.

@@ -17,6 +17,7 @@ use super::function::{self, Function};
 use super::index::{self, IndexAction, IndexState};
 use super::installed::{self, Body, Installed};
 use super::order::{self, Trigger};
+use super::statistics::{self, Stopped};
 use super::wait::{self, PAUSE, WAIT_MAX};
 use super::zones::{self, Age};
 use super::{QueryResult, check, elsewhere, ids, partition, protect, replays, sequence};
@@ -28,7 +29,7 @@ use crate::outbox::connect::connection::Connection;
 use crate::outbox::connect::failure::{failure, failure_needing};
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::session::DatabaseSession;
-use crate::outbox::sql::{self, ClientExt, quoted_table, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, SecretIndex, quoted_table, values, with_parts};
 use crate::shell;
 
 /// The time limit for a whole `init`. It is long because building indexes on a large, busy table is slow.
@@ -107,7 +108,7 @@ fn create_table(table: &TableName) -> String {
     let parts = [
         ddl::named(ddl::COLUMNS, table),
         protect::close_new_outbox(table),
-        protect::no_statistics(table),
+        statistics::stop_sql(table),
         protect::guard(table),
         ddl::named(ddl::VALIDATION, table),
         replays::create(table),
@@ -287,13 +288,9 @@ impl Init<'_, '_> {
         if indexes.contains(&Index::Keys) && definition.column("ordering_key").is_some() {
             self.refuse_long_keys()?;
         }
-        let FunctionChanges { required, mut upgrades, refusal } =
+        let FunctionChanges { required, upgrades, refusal } =
             self.function_changes(definition, relation, trigger, database.time_zone.as_deref())?;
         let changes = [self.table_changes(definition, relation)?, required].concat();
-        // This statement waits for every reader, such as a dump, which an application's start must not do needlessly.
-        if relation.samples_payloads && (self.caller == Caller::Command || !definition.is_complete()) {
-            upgrades.push(protect::no_statistics(&relation.table));
-        }
 
         if !changes.is_empty() {
             // PostgreSQL runs the statements of one `batch_execute` in a single transaction.
@@ -329,6 +326,10 @@ impl Init<'_, '_> {
         for index in indexes {
             is_changed |= self.retry_on_lock_timeout(|client| build_index(client, relation, index))?;
         }
+        // This step waits for every reader, such as a dump, which an application's start must not do needlessly.
+        if self.caller == Caller::Command || !definition.is_complete() {
+            is_changed |= self.stop_statistics(relation)?;
+        }
         if self.caller == Caller::Command {
             // This check comes late, because its remedy needs the advanced sequence, and its query needs the indexes.
             self.refuse_repeated_ids(definition, relation)?;
@@ -340,6 +341,29 @@ impl Init<'_, '_> {
             self.log_what_is_left(definition, relation, database);
         }
         Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
+    }
+
+    /// Takes the payloads out of `pg_stats`, and returns true if that has changed the table. Samples that cannot be
+    /// deleted now are an error only if they may hold a secret.
+    fn stop_statistics(&mut self, relation: &Relation) -> Result<bool> {
+        let stopped = self.retry_on_lock_timeout(|client| match statistics::stop(client, &relation.table) {
+            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(Stopped::NothingToDo),
+            stopped => stopped,
+        })?;
+        if stopped != Stopped::WithOldSamples {
+            return Ok(stopped == Stopped::Completely);
+        }
+
+        let table = self.table;
+        let what = format!("table {table} is too busy to be locked, so pg_stats keeps samples of its payloads");
+        let remedy = Remedy::step("all else is done; to delete them, run this in a quiet moment:", self.command("init"));
+        // The definition is read again, because `init` may just have built the index of secret events.
+        if TableDefinition::read(self.connection, table)?.capabilities().secret_index == SecretIndex::Used {
+            let what = format!("{what}, which may be secret");
+            return Err(Error::new(Kind::Unavailable(Server::Database), what).with_remedy(remedy));
+        }
+        Finding::warning("table", what, remedy).log();
+        Ok(true)
     }
 
     fn refuse_repeated_ids(&mut self, definition: &TableDefinition, relation: &Relation) -> Result<()> {
@@ -560,11 +584,10 @@ impl Init<'_, '_> {
         let table = self.table;
         let started = Instant::now();
         let failed = |error| init_failure(table, &error);
-        let blocked = [Some(&SqlState::LOCK_NOT_AVAILABLE), Some(&SqlState::T_R_DEADLOCK_DETECTED)];
         loop {
             let client = self.connection.client().map_err(failed)?;
             match work(client) {
-                Err(error) if blocked.contains(&error.code()) && started.elapsed() < WAIT_MAX => {
+                Err(error) if wait::was_blocked(&error) && started.elapsed() < WAIT_MAX => {
                     wait::for_holders(client, self.table, started).map_err(failed)?;
                 }
                 done => return done.map_err(failed),

@@ -53,6 +53,39 @@ mod slow {
         }
     }
 
+    /// The transactions of two batch jobs overlap, so the table is never free.
+    #[test]
+    fn init_tries_twice_to_delete_the_samples_of_a_busy_table_and_fails_only_if_it_has_had_a_secret() {
+        for (headers, code) in [("{}", 0), (r#"{"x-outboxd-secret": true}"#, 69)] {
+            let mut world = World::new();
+            world.sql(&format!(
+                "alter table event_outbox alter payload set statistics -1; drop index event_outbox_expired;
+                select outbox_append('t', '{{}}', headers => '{headers}'); analyze event_outbox"
+            ));
+            let mut jobs = [world.database.connect(), world.database.connect()];
+            // Readers hold the table too, and unlike writers they do not hold up the building of an index.
+            let hold = "begin; lock event_outbox in access share mode";
+            jobs[0].batch_execute(hold).unwrap();
+            let mut running = Proc::spawn(OUTBOXD, &["init"], &database_env(&world.database.url));
+            running.wait_for_line("whose transaction uses table", DEADLINE);
+            world.sql("select 'event_outbox_expired'::regclass");
+            jobs[1].batch_execute(hold).unwrap();
+            jobs[0].batch_execute("commit").unwrap();
+
+            let ended = running.wait(DEADLINE);
+            assert!(ended.code == Some(code) && ended.stderr.contains("in a quiet moment"), "{ended:?}");
+            let samples = "select most_common_vals::text, histogram_bounds::text from pg_stats
+                where tablename = 'event_outbox' and attname = 'payload'";
+            world.sql("select outbox_append('t', 'token') from generate_series(1, 3); analyze event_outbox");
+            let kept = world.client.query_one(samples, &[]).unwrap();
+            assert_eq!((kept.get(0), kept.get(1)), (None::<&str>, None::<&str>));
+
+            jobs[1].batch_execute("commit").unwrap();
+            init(&world, 0);
+            assert!(world.client.query_opt(samples, &[]).unwrap().is_none());
+        }
+    }
+
     /// One replica holds its migration tool's lock and runs `init`, while another replica waits for that lock.
     #[test]
     fn init_says_if_the_session_that_it_waits_for_waits_for_an_advisory_lock() {

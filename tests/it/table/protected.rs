@@ -324,6 +324,33 @@ fn init_takes_the_payloads_of_a_new_or_used_table_out_of_the_statistics_and_keep
 }
 
 #[test]
+fn a_later_partition_keeps_no_payloads_after_the_statement_of_the_manual_or_the_next_init() {
+    let page = include_str!("../../../docs/partitions.md");
+    let switch_off = manual::blocks_under(page, "3. Create and drop the daily partitions")[0];
+    assert_eq!(include_str!("../../../packaging/pg_partman.sql").matches(switch_off.trim()).count(), 2);
+    for run_init in [None, Some(COMMAND), Some(PRINTED)] {
+        let mut world = empty();
+        world.sql(layout());
+        init(&world, 0);
+        world.sql(
+            "create table outbox_history.event_outbox_today partition of outbox_history.event_outbox_published
+             for values from ('yesterday') to (maxvalue)",
+        );
+        if run_init.is_none() {
+            world.sql(switch_off);
+        }
+        write_tokens(&mut world);
+        world.sql("update event_outbox set status = 'PUBLISHED', published_at = now(); analyze event_outbox");
+        if let Some(run_init) = run_init {
+            assert!(has_samples(&mut world));
+            run_init(&mut world, &[]);
+        }
+        world.sql("analyze event_outbox");
+        assert!(!has_samples(&mut world));
+    }
+}
+
+#[test]
 fn init_leaves_the_statistics_of_a_payload_that_the_user_relies_on() {
     for used in [
         "create index on event_outbox (payload)",

@@ -18,6 +18,7 @@ const EXEMPT: Texts = &[
     ("durability::set_logged", "is only printed"),
     ("inspect::explain", "is only planned"),
     ("partition::holding", "is only planned"),
+    ("protect::no_new_samples", "changes only the catalog"),
     ("row_security::hides_all", "reads a sample of the pages"),
     ("row_security::passes", "reads no row"),
     ("sequence::advance", "only adds a lock to sequence::behind"),

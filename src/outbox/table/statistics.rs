@@ -1,0 +1,58 @@
+//! Keeps the payloads out of `pg_stats`, where a secret would outlast its erasing.
+//!
+//! Deleting the old samples needs the table's exclusive lock, and writers queue behind each wait for that lock. Beside
+//! transactions that overlap, no wait ever succeeds, so `init` tries only twice.
+
+use std::time::Instant;
+
+use postgres::Client;
+
+use super::{QueryResult, ddl, wait};
+use crate::config::TableName;
+use crate::outbox::sql::{self, ClientExt, quoted_table, values, with_parts};
+
+const ABOUT: &str = "\
+-- This block keeps payloads out of pg_stats, where a secret would outlast its erasing. It rewrites no row.
+";
+
+/// What [`stop`] has done.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stopped {
+    NothingToDo,
+    Completely,
+    /// The table gets no new samples, but was too busy for deleting the old ones.
+    WithOldSamples,
+}
+
+/// Returns the SQL that stops the statistics of the table's payloads, and deletes their samples.
+pub(super) fn stop_sql(table: &TableName) -> String {
+    ddl::named(&format!("{ABOUT}{}\n", with_parts(sql::protect::NO_STATISTICS)), table)
+}
+
+/// Stops the statistics of the table's payloads, and deletes their samples if the table can be locked.
+pub(super) fn stop(client: &mut Client, table: &TableName) -> QueryResult<Stopped> {
+    let question = with_parts(sql::protect::HAS_STATISTICS);
+    if !client.value::<bool>(&question, values![table = quoted_table(table)])? {
+        return Ok(Stopped::NothingToDo);
+    }
+
+    if try_once(client, table)? {
+        return Ok(Stopped::Completely);
+    }
+    wait::for_holders(client, table, Instant::now())?;
+    if try_once(client, table)? {
+        return Ok(Stopped::Completely);
+    }
+
+    client.batch_execute(&ddl::named(sql::protect::NO_NEW_SAMPLES, table))?;
+    let has_samples = client.value(&question, values![table = quoted_table(table)])?;
+    Ok(if has_samples { Stopped::WithOldSamples } else { Stopped::Completely })
+}
+
+/// Returns false if other transactions have kept the table locked.
+fn try_once(client: &mut Client, table: &TableName) -> QueryResult<bool> {
+    match client.batch_execute(&format!("{};\n{}", sql::init::WAIT_BRIEFLY, stop_sql(table))) {
+        Err(error) if wait::was_blocked(&error) => Ok(false),
+        done => done.map(|()| true),
+    }
+}
