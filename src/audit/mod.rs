@@ -27,6 +27,7 @@ use evidence::{DESTINATIONS_MAX, Evidence, KEPT_SECONDS, Publication};
 use overtaken::Gaps;
 use reader::{InboxReader, report_hidden};
 
+pub(crate) use overtaken::OvertakenKeys;
 pub(crate) use receipts::{Receipts, receipts};
 
 const WHAT: &str = "auditing events";
@@ -110,7 +111,8 @@ pub struct Audited {
     /// instead if the filter's `published_since` reaches back to them.
     pub maybe_missing: u64,
     /// The number of ordering keys of which the consumer has handled a later event than a missing one. A replay would
-    /// deliver an old state of such a key last. This is counted only at the audit's end or at its limit.
+    /// deliver an old state of such a key last, unless it [leaves those keys](crate::replay::Replay::leave_overtaken).
+    /// This is counted only at the audit's end or at its limit.
     pub overtaken: u64,
     /// Up to 1,000 of those keys.
     pub overtaken_keys: BTreeSet<String>,
@@ -190,6 +192,10 @@ impl Audited {
     /// Returns whether the audit has reached its end, and has found no event that is missing or undecided.
     pub fn is_clean(&self) -> bool {
         self.next_after.is_none() && self.missing + self.undecided() == 0
+    }
+
+    pub(crate) fn overtaken_keys(&self) -> OvertakenKeys {
+        OvertakenKeys { count: self.overtaken, named: self.overtaken_keys.clone() }
     }
 
     fn count_unreadable(&mut self, row: i64) {

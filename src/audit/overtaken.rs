@@ -1,7 +1,7 @@
 //! Finds the ordering keys of which a consumer has handled a later event than one that it has missed. A replay would
 //! leave the consumer with an old state of such a key. This file does no I/O.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 
 use super::{Audited, Missing};
@@ -12,6 +12,25 @@ const KEYS_MAX: usize = 1_000_000;
 
 /// The result names at most this many keys.
 const NAMED_MAX: usize = 1_000;
+
+/// The ordering keys that an audit has found overtaken.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct OvertakenKeys {
+    pub(crate) count: u64,
+    /// The audit names only the first keys, so there may be fewer here than `count` says.
+    pub(crate) named: BTreeSet<String>,
+}
+
+impl OvertakenKeys {
+    /// Returns true if the audit has named `key`, or has not named all keys.
+    pub(crate) fn may_include(&self, key: &str) -> bool {
+        !self.are_all_named() || self.named.contains(key)
+    }
+
+    pub(crate) fn are_all_named(&self) -> bool {
+        self.count <= self.named.len() as u64
+    }
+}
 
 /// The row id of each key's first missing event. A key is kept as its hash, because it may be long.
 #[derive(Default)]

@@ -21,8 +21,11 @@
 //!
 //! let mut replay = Replay::to("billing");
 //! replay.rows = Some(rows.named(audit.selection()));
+//! // An old state must not arrive after a later one that the consumer has handled already.
+//! replay.leave_overtaken(&audited);
 //! let replayed = replay.run_with(&settings, |_| true)?;
 //! println!("sent {} of the {} that are known to be missing", replayed.sent, audited.missing);
+//! println!("left {} events of the overtaken keys {:?}", replayed.overtaken, audited.overtaken_keys);
 //! println!("the replay of those is complete: {}", replayed.is_complete());
 //! # Ok(())
 //! # }
@@ -41,6 +44,7 @@ mod window;
 
 use std::time::Duration;
 
+use crate::audit::{Audited, OvertakenKeys};
 use crate::config::{Settings, TableName};
 use crate::diagnosis::split::{self, OtherRoutes};
 use crate::error::{Error, Kind, Result};
@@ -71,6 +75,8 @@ pub struct Replay {
     pub restart: bool,
     /// If true, the replay only counts the events. It sends no event and writes no checkpoint.
     pub dry_run: bool,
+    /// The events of these keys are not sent.
+    pub(crate) overtaken: OvertakenKeys,
 }
 
 /// The result of a replay. After a dry run, the counts say what a real run would do.
@@ -86,6 +92,8 @@ pub struct Replayed {
     pub erased: u64,
     /// The row ids of the first ten erased events.
     pub erased_rows: Vec<i64>,
+    /// The number of events that this run did not send, because of [`Replay::leave_overtaken`].
+    pub overtaken: u64,
     /// The number of events that this run has left out, because their route sends them straight to another queue. That
     /// is no failure. Such an event is sent if the replay names it, its type, or the pattern of its route.
     pub other: u64,
@@ -152,7 +160,17 @@ impl Replay {
             no_deadline: false,
             restart: false,
             dry_run: false,
+            overtaken: OvertakenKeys::default(),
         }
+    }
+
+    /// Leaves out the events of each ordering key of which the consumer has handled a later event than a missing one.
+    /// A consumer that stores each event's state would otherwise end on an old state. If the audit has found more such
+    /// keys than it names, every event with a key is left out. Such a replay is not [complete](Replayed::is_complete).
+    ///
+    /// Call this for each replay of an audit's events, unless the consumer does a job for each event, in any order.
+    pub fn leave_overtaken(&mut self, audited: &Audited) {
+        self.overtaken = audited.overtaken_keys();
     }
 
     /// Sends the events through the default exchange, marked as possible duplicates. Events with the same ordering key
@@ -206,17 +224,16 @@ pub(crate) fn open_outbox(settings: &Settings) -> Result<Outbox> {
 }
 
 impl Replayed {
-    /// Returns whether the replay reached its end with no event gone, expired, erased, refused, dropped, postponed or
-    /// unaccounted for.
+    /// Returns whether the replay reached its end with no event gone, expired, erased, overtaken, refused, dropped,
+    /// postponed or unaccounted for.
     pub fn is_complete(&self) -> bool {
         self.gone == 0 && !self.leaves_work()
     }
 
     /// Returns whether the queue may lack events that the outbox still has.
     pub(crate) fn leaves_work(&self) -> bool {
-        self.stopped.is_some()
-            || self.expired + self.erased + self.refused + self.dropped + self.postponed + self.unaccounted
-                > 0
+        let Self { expired, erased, overtaken, refused, dropped, postponed, unaccounted, .. } = self;
+        self.stopped.is_some() || expired + erased + overtaken + refused + dropped + postponed + unaccounted > 0
     }
 }
 

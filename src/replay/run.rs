@@ -486,6 +486,7 @@ impl ReplayRun<'_> {
                         replayed.erased_rows.push(event.id);
                     }
                 }
+                ReplayOutcome::Overtaken => replayed.overtaken += 1,
                 ReplayOutcome::HeldBack => replayed.held_back += 1,
                 ReplayOutcome::Refused(why) => {
                     let blocks_key = config.on_dead == OnDead::Block;

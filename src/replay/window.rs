@@ -26,6 +26,8 @@ pub(super) enum ReplayOutcome {
     ForAnotherQueue,
     /// The event is secret, so only the consumer of its route may get it. Its payload is erased, or will be soon.
     Secret,
+    /// The consumer has handled a later event of this event's key, or may have.
+    Overtaken,
     Refused(String),
     HeldBack,
 }
@@ -81,6 +83,8 @@ impl ReplayWindow {
                     Err(ReplayOutcome::ForAnotherQueue)
                 } else if has_mark(&event.headers, SECRET) || has_mark(&event.headers, ERASED) {
                     Err(ReplayOutcome::Secret)
+                } else if key.is_some_and(|key| replay.overtaken.may_include(key)) {
+                    Err(ReplayOutcome::Overtaken)
                 } else if is_blocked {
                     Err(ReplayOutcome::HeldBack)
                 } else {

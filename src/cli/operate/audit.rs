@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::filter;
 use super::inbox_url;
 use super::no_match;
-use super::report::{events, fields, merged};
+use super::report::{events, fields, merged, overtaken_keys};
 use crate::cli::document;
 use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
@@ -31,9 +31,6 @@ use crate::text;
 const GRACE: &str = "audit_grace";
 const ROUTING_KEY: &str = "audit_routing_key";
 const METRICS_FILE: &str = "audit_metrics_file";
-
-/// The warning about overtaken events names at most this many keys.
-const KEYS_SHOWN: usize = 20;
 
 const COLUMNS: [&str; 5] = ["ID", "EVENT ID", "PUBLISHED", "TYPE", "KEY"];
 
@@ -216,13 +213,10 @@ fn warn_of_uncertain_counts(audited: &Audited) {
 
 fn warn_of_overtaken_keys(audited: &Audited) {
     let Some(keys) = text::counted(audited.overtaken, "ordering key", "ordering keys") else { return };
-    let named = Vec::from_iter(audited.overtaken_keys.iter().take(KEYS_SHOWN).map(|key| format!("{key:?}")));
-    let more =
-        if audited.overtaken > named.len() as u64 { ", and more; --json lists up to 1000" } else { "" };
     print::warning(format_args!(
         "for {keys}, the consumer has handled a later event than a missing one, so a replay would deliver an old \
-         state last: {}{more}; before you replay, see docs/audit.md",
-        named.join(", ")
+         state last: {}; replay leaves their events unless it has --allow-overtaken; see docs/audit.md",
+        overtaken_keys(&audited.overtaken_keys())
     ));
 }
 

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::filter;
 use super::no_match;
 use super::report::{self, events, fields};
+use crate::audit::OvertakenKeys;
 use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{self, examples, switch, valued};
@@ -47,6 +48,10 @@ pub(super) fn command() -> Command {
         )
         .arg(filter::rate().help("send at most N events per second"))
         .arg(switch("allow-nonempty", "start even if the queue holds messages"))
+        .arg(
+            switch("allow-overtaken", "also send the events of keys that the audit has found overtaken")
+                .requires("ids"),
+        )
         .arg(switch("no-deadline", "omit deadlines, and also send events past their deadline"))
         .arg(switch("restart", "start from the beginning instead of resuming an interrupted replay"))
         .arg(switch("dry-run", "count the events that would be sent, and send nothing"))
@@ -108,7 +113,11 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let names = std::mem::take(&mut replay.filter.events);
     let path = filter::one::<PathBuf>(matches, "ids");
-    let ids::FoundRows { rows, not_found, undecided, .. } = ids::find(&mut outbox, &names, path.as_deref())?;
+    let ids::FoundRows { rows, not_found, undecided, overtaken, .. } =
+        ids::find(&mut outbox, &names, path.as_deref())?;
+    if !matches.get_flag("allow-overtaken") {
+        replay.overtaken = overtaken;
+    }
     replay.rows = (path.is_some() || !names.is_empty()).then_some(rows);
     let replayed = send(outbox, &replay)?;
 
@@ -126,8 +135,8 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
         print::lines(summary(&replay, &replayed, not_found, undecided));
     }
 
-    let Replayed { sent, other, expired, erased, refused, .. } = replayed;
-    if sent + other + expired + erased + refused == 0 && stop_reason.is_none() {
+    let Replayed { sent, other, expired, erased, overtaken, refused, .. } = replayed;
+    if sent + other + expired + erased + overtaken + refused == 0 && stop_reason.is_none() {
         for hint in no_match::hints_for_replay(&replay.filter) {
             print::note(hint);
         }
@@ -240,8 +249,8 @@ fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
 
 fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
     let counts = fields!(
-        replayed: sent, other, expired, erased, erased_rows, refused, held_back, dropped, maybe_dropped,
-        postponed, skipped, unaccounted
+        replayed: sent, other, expired, erased, erased_rows, overtaken, refused, held_back, dropped,
+        maybe_dropped, postponed, skipped, unaccounted
     );
     let refusals: Vec<_> =
         replayed.refusals.iter().map(|(id, why)| json!({ "id": id, "reason": why })).collect();
@@ -250,6 +259,7 @@ fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
         "queue": replay.queue,
         "dry_run": replay.dry_run,
         "refusals": refusals,
+        "overtaken_keys": replay.overtaken.named,
         "resumed": replayed.resumed.is_some(),
         "resumed_after": replayed.resumed_after,
     });
@@ -294,10 +304,23 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64, undecided: u64)
     for (row, why) in &replayed.refusals {
         lines.push(Line::new(format_args!("  row {row}: {why}")).severity(Severity::Warning));
     }
+    if replayed.overtaken > 0 {
+        lines.extend(overtaken_lines(replayed.overtaken, &replay.overtaken));
+    }
     if replayed.erased > 0 {
         lines.push(report::left(events(replayed.erased)).text(SECRET));
         let rows = Vec::from_iter(replayed.erased_rows.iter().map(|row| format!("row:{row}")));
         lines.push(Line::new(format_args!("the secret events include {}", rows.join(" "))));
     }
     lines
+}
+
+fn overtaken_lines(count: u64, keys: &OvertakenKeys) -> [Line; 2] {
+    let has = if keys.are_all_named() { "has" } else { "may have" };
+    let why = format!(
+        "the consumer {has} handled a later event of the same ordering key, and could end on an old state; if it \
+         does a job for each event, add --allow-overtaken; otherwise see docs/audit.md"
+    );
+    let named = format!("the overtaken keys are {}", report::overtaken_keys(keys));
+    [report::left(events(count)).text(why), Line::new(named)]
 }

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use serde_json::{Value, json};
 
+use crate::audit::OvertakenKeys;
 use crate::cli::layout::{Cell, Line, Severity, Table, Tone};
 use crate::cli::print;
 use crate::config::settings::given::holds_password;
@@ -104,4 +105,14 @@ pub(super) fn table(events: &[Listed]) -> Vec<Line> {
 /// appends the reason.
 pub(super) fn left(which: impl Display) -> Line {
     Line::default().toned(Tone::Warning, "left").text(format_args!(" {which}: ")).severity(Severity::Warning)
+}
+
+/// A message names at most this many overtaken keys.
+const KEYS_SHOWN: usize = 20;
+
+/// Returns the first overtaken keys as a list for a sentence.
+pub(super) fn overtaken_keys(keys: &OvertakenKeys) -> String {
+    let named = Vec::from_iter(keys.named.iter().take(KEYS_SHOWN).map(|key| format!("{key:?}")));
+    let more = if keys.count > named.len() as u64 { ", and more (--json lists up to 1000)" } else { "" };
+    format!("{}{more}", named.join(", "))
 }

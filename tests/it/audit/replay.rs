@@ -167,6 +167,53 @@ fn the_library_counts_a_named_event_that_is_gone_also_beside_a_filter() {
     assert_eq!(counts(&replay), (0, 1, false));
 }
 
+/// Returns a shop in which the key `7` has lost `e2` and handled `e4`, the key `8` has lost its last event `e3`, and the
+/// lost `e5` has no key.
+fn with_overtaken_key() -> Shop {
+    let mut shop = Shop::with(5);
+    shop.set("ordering_key = case when id = 3 then '8' when id < 5 then '7' end");
+    shop.handled("id in (1, 4)");
+    shop
+}
+
+#[test]
+fn a_replay_of_an_audit_leaves_the_events_of_overtaken_keys_unless_it_may_send_them() {
+    let mut shop = with_overtaken_key();
+    let words = ["would have sent 2 events", "left 1 event", "keys are \"7\"", "--allow-overtaken"];
+    shop.says(75, &format!("{} --dry-run", pipe()), &words);
+    shop.json(0, &format!("{} --key 8 --dry-run", pipe()), json!({ "sent": 1, "overtaken": 0 }));
+    shop.json(75, &pipe(), json!({ "sent": 2, "overtaken": 1, "overtaken_keys": ["7"] }));
+    assert_eq!(shop.handle(&shop.take()), named([3, 5]));
+
+    shop.json(0, &format!("{} --allow-overtaken", pipe()), json!({ "sent": 1, "overtaken": 0 }));
+    assert_eq!(shop.arrivals(), named([2]));
+}
+
+#[test]
+fn a_replay_leaves_every_event_with_a_key_if_the_audit_has_not_named_all_overtaken_keys() {
+    let shop = with_overtaken_key();
+    let line = format!(r#"{AUDIT} --json | sed 's/"overtaken":1/"overtaken":2/' | {REPLAY} --ids -"#);
+    shop.says(75, &line, &["left 2 events", "may have handled"]);
+    assert_eq!(shop.arrivals(), named([5]));
+}
+
+#[test]
+fn the_library_leaves_the_events_of_overtaken_keys_as_its_example_does() {
+    let shop = with_overtaken_key();
+    let settings = shop.world.settings();
+    let mut rows = outboxd::replay::Rows::default();
+    let audited = outboxd::Outbox::with(&settings).audit(&outboxd::outbox::Audit::new("billing"), |missing, _| {
+        rows.extend(missing.iter().map(|event| event.id));
+        true
+    });
+    let mut replay = Replay::to(&shop.queue);
+    replay.rows = Some(rows);
+    replay.leave_overtaken(&audited.unwrap());
+    let replayed = replay.run_with(&settings, |_| true).unwrap();
+    assert_eq!((replayed.overtaken, replayed.is_complete()), (1, false));
+    assert_eq!(shop.arrivals(), named([3, 5]));
+}
+
 /// A subscriber of logical replication has only the tables that `init` or its SQL creates.
 #[test]
 fn a_replay_creates_no_table_and_names_init() {

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use super::input::{self, AuditFacts, InputEvent, refusal};
 use super::lines::SEPARATORS;
+use crate::audit::OvertakenKeys;
 use crate::cli::print;
 use crate::cli::secrets::why;
 use crate::config::settings::given::holds_password;
@@ -30,6 +31,8 @@ pub(super) struct FoundRows {
     pub(super) not_found: u64,
     /// The number of events that may be missing, and that the audit has left out of the input.
     pub(super) undecided: u64,
+    /// The keys that such an audit has found overtaken.
+    pub(super) overtaken: OvertakenKeys,
     is_from_file: bool,
 }
 
@@ -46,7 +49,7 @@ pub(super) fn find(
         if batch.len() < BATCH { Ok(()) } else { found.add(outbox, std::mem::take(&mut batch)) }
     };
 
-    let AuditFacts { selection, undecided } = match path {
+    let AuditFacts { selection, undecided, overtaken } = match path {
         None => AuditFacts::default(),
         Some(path) if path == Path::new("-") => input::read(stdin().lock(), each)?,
         Some(path) => {
@@ -60,6 +63,7 @@ pub(super) fn find(
     };
     found.add(outbox, batch)?;
     found.undecided = undecided;
+    found.overtaken = overtaken;
     if let Some(selection) = selection {
         found.rows = found.rows.named(selection);
     }

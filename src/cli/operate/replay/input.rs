@@ -8,6 +8,7 @@ use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqA
 use serde_json::Value;
 
 use super::lines::{Header, is_frame};
+use crate::audit::OvertakenKeys;
 use crate::cli::secrets::why;
 use crate::decode::TextReader;
 use crate::error::{Error, Kind};
@@ -33,6 +34,7 @@ pub(super) struct AuditFacts {
     pub(super) selection: Option<String>,
     /// The number of events that may be missing, and are not in the list.
     pub(super) undecided: u64,
+    pub(super) overtaken: OvertakenKeys,
 }
 
 pub(super) fn refusal(why: impl fmt::Display) -> Error {
@@ -166,6 +168,8 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
                 }
                 "selection" => facts.selection = fields.next_value()?,
                 "undecided" => facts.undecided = fields.next_value()?,
+                "overtaken" => facts.overtaken.count = fields.next_value()?,
+                "overtaken_keys" => facts.overtaken.named = fields.next_value()?,
                 "error" => {
                     if let Some(error) = fields.next_value::<Option<String>>()? {
                         let why = format!("the input comes from a command that failed: {error:.200}");
