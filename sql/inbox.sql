@@ -109,16 +109,16 @@ order by event_id
 limit $page_rows
 
 -- name: handled
--- Returns each of the given event ids that the consumer has handled.
+-- Returns each of the given event ids that the consumer has handled, and when it has, in seconds since 1970.
 -- Index: primary key. Locks: none.
 -- The LIMIT forces one look-up for each id. Without statistics the planner may read all rows of the consumer.
 -- $consumer text
 -- $event_ids text[]
-select array(
-    select wanted.event_id
-    from unnest($event_ids) as wanted (event_id)
-    cross join lateral (select from event_inbox where consumer = $consumer and event_id = wanted.event_id limit 1) as found
-) as ids
+select
+    coalesce(array_agg(wanted.event_id), '{}') as ids,
+    coalesce(array_agg(coalesce(date_part('epoch', received_at::timestamptz), 'infinity')), '{}') as times
+from unnest($event_ids) as wanted (event_id)
+cross join lateral (select received_at from event_inbox where consumer = $consumer and event_id = wanted.event_id limit 1) as found
 
 -- name: access
 -- Returns whether the inbox and the table of its cutoff exist, and whether row security applies to the role on the inbox.
@@ -142,7 +142,8 @@ with recursive consumers (name, number) as (
     from consumers
     where name is not null and number < $consumers_max
 )
-select name::text, {time receipt.received_at} as handled_at, {time purged.cutoff} as cutoff, {age purged.cutoff} as cutoff_age
+select name::text, {time receipt.received_at} as handled_at, {age receipt.received_at} as handled_age,
+    {time purged.cutoff} as cutoff, {age purged.cutoff} as cutoff_age
 from consumers
 cross join (select ({cutoff})::timestamptz as cutoff) as purged
 left join lateral (select received_at from event_inbox where consumer = name and event_id = $event_id limit 1) as receipt on true

@@ -275,8 +275,8 @@ impl NewEvent {
     }
 
     /// Sets the event id, by which consumers recognise duplicates. It may be a ULID, a UUID or any text of 1 to 255
-    /// bytes that is unique in the table. Default: a new ULID, higher than every ULID that this process has generated
-    /// for an event.
+    /// bytes that no event has had before, not even a deleted one. Default: a new ULID, higher than every ULID that
+    /// this process has generated for an event.
     pub fn event_id(self, id: impl Into<String>) -> Self {
         Self { event_id: Some(id.into()), ..self }
     }

@@ -17,6 +17,9 @@ const SETTLE_SECONDS: f64 = 60.0;
 /// the rows of the last day.
 pub(super) const KEPT_SECONDS: f64 = 24.0 * 3600.0;
 
+/// An inbox row may seem this much older than its event, if a writer's clock or time zone is wrong.
+const CLOCK_ERROR_SECONDS: f64 = 24.0 * 3600.0;
+
 /// The audit remembers at most this many combinations of event type and destination.
 pub(super) const DESTINATIONS_MAX: usize = 100_000;
 
@@ -245,6 +248,20 @@ impl Evidence {
             None => self.oldest,
         };
         first.min(self.oldest).max(self.purged.unwrap_or(f64::MIN))
+    }
+}
+
+/// Returns whether an inbox row that was written `seconds` before an event must stand for an earlier event with the
+/// same id. The consumer has then dropped the later event as a duplicate.
+pub(super) fn is_of_earlier_event(seconds: f64) -> bool {
+    seconds > CLOCK_ERROR_SECONDS
+}
+
+impl Publication {
+    /// Returns whether the inbox row that was written at `received` stands for an earlier event with this one's id.
+    pub(super) fn reuses_id(&self, received: f64) -> bool {
+        let written = self.created.min(self.published);
+        written.is_finite() && is_of_earlier_event(written - received)
     }
 }
 

@@ -89,7 +89,7 @@ pub struct Audited {
     pub on_their_way: u64,
     /// The number of events that the audit cannot judge. Such an event is not in the inbox, but is older than
     /// [`known_since`](Self::known_since) or than the first handled event of its type and destination. Events whose id
-    /// or time cannot be read count here too.
+    /// or time cannot be read count here too, and so do those whose inbox row is over a day older than they are.
     pub not_known: u64,
     /// The number of events that were not checked, because the consumer has handled no event of their type and
     /// destination.
@@ -100,6 +100,9 @@ pub struct Audited {
     /// The number of events in `not_known` whose id or time cannot be read, and the first of their rows.
     pub(crate) unreadable: u64,
     pub(crate) first_unreadable: Option<i64>,
+    /// The number of events in `not_known` that have the id of an earlier, handled event, and the first of their rows.
+    pub(crate) reused: u64,
+    pub(crate) first_reused: Option<i64>,
     /// The number of missing events with no earlier handled event of their type and destination. The consumer's queue
     /// may not have been bound yet when they were published.
     pub(crate) unproven: u64,
@@ -183,10 +186,11 @@ impl Audited {
     }
 
     /// Returns the number of events in `other` and `not_known` that may be missing. The inbox reaches back to them, but
-    /// their type or routing key was new to the consumer, or they cannot be read, or they are
-    /// [`maybe_missing`](Self::maybe_missing). An audit that names the types and the routing keys needs no guess.
+    /// their type or routing key was new to the consumer, or they cannot be read, or they have the id of an earlier
+    /// event, or they are [`maybe_missing`](Self::maybe_missing). An audit that names the types and the routing keys
+    /// needs no guess.
     pub fn undecided(&self) -> u64 {
-        self.maybe_expected + self.maybe_missing + self.unreadable
+        self.maybe_expected + self.maybe_missing + self.unreadable + self.reused
     }
 
     /// Returns whether the audit has reached its end, and has found no event that is missing or undecided.
@@ -202,6 +206,17 @@ impl Audited {
         self.not_known += 1;
         self.unreadable += 1;
         self.first_unreadable = Some(self.first_unreadable.map_or(row, |first| first.min(row)));
+    }
+
+    /// Counts an event whose id the inbox has had since `received`.
+    fn count_in_inbox(&mut self, event: &Publication, received: f64) {
+        if event.reuses_id(received) {
+            self.not_known += 1;
+            self.reused += 1;
+            self.first_reused.get_or_insert(event.id);
+        } else {
+            self.handled += 1;
+        }
     }
 
     /// Counts an event that is left out as undecided, if only a guess about the queue's bindings has left it out.
@@ -336,8 +351,8 @@ fn run(
         let mut missing = Vec::new();
         let mut limited_at = None;
         for PublishedRow { event, publication } in rows {
-            if handled.contains(&event.event_id) {
-                audited.handled += 1;
+            if let Some(received) = handled.get(&event.event_id) {
+                audited.count_in_inbox(&publication, *received);
             } else if audited.count_unhandled(&publication, &evidence, began - seconds(audit.grace)) {
                 audited.expired += u64::from(event.expired);
                 gaps.add(&event);
@@ -366,8 +381,10 @@ fn run(
 
     // The inbox is read again, because the later event of a key may be one that the filter or the limit leaves out.
     if !gaps.is_empty() {
-        each_handled(outbox, &mut inbox, |row, _| {
-            gaps.compare(row.event, &mut audited);
+        each_handled(outbox, &mut inbox, |row, received| {
+            if !row.publication.reuses_id(received) {
+                gaps.compare(row.event, &mut audited);
+            }
             Ok(())
         })?;
     }

@@ -1,7 +1,7 @@
 //! Reads one consumer's inbox on a separate database session, and converts the inbox's times to the clock of the
 //! outbox's database.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use postgres::Client;
 
@@ -97,12 +97,13 @@ impl<'a> InboxReader<'a> {
         Ok(page)
     }
 
-    /// Returns the ids among `event_ids` that are in the consumer's inbox.
-    pub(super) fn handled(&mut self, event_ids: Vec<String>) -> Result<HashSet<String>> {
+    /// Returns the ids among `event_ids` that are in the consumer's inbox, each with the time when it was handled.
+    pub(super) fn handled(&mut self, event_ids: Vec<String>) -> Result<HashMap<String, f64>> {
         let parameters = values![consumer = self.audit.consumer.clone(), event_ids];
-        let handled: Vec<String> =
-            self.in_transaction(|client| client.value(sql::inbox::HANDLED, parameters))?;
-        Ok(handled.into_iter().collect())
+        let row = Fields(self.in_transaction(|client| client.row(sql::inbox::HANDLED, parameters))?);
+        let ids: Vec<String> = row.get("ids")?;
+        let times: Vec<f64> = row.get("times")?;
+        Ok(ids.into_iter().zip(times.iter().map(|time| time + self.skew)).collect())
     }
 
     /// Returns the time up to which inbox rows were purged, or `None` if no purge was recorded.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::evidence::is_of_earlier_event;
 use super::reader::{hidden, read_inbox};
 use crate::config::Database;
 use crate::error::Result;
@@ -32,6 +33,8 @@ pub(crate) struct Receipt {
     pub(crate) consumer: String,
     /// The time at which the consumer has handled the event, or `None` if the inbox has no record of that.
     pub(crate) handled_at: Option<String>,
+    /// The time at which the consumer has handled an earlier event with the same id.
+    pub(crate) earlier_event_at: Option<String>,
 }
 
 /// Reads the receipts of the event that was written `age` ago. `inbox` is the inbox's database, if that is not the
@@ -73,8 +76,13 @@ fn read(
     let rows = read_inbox(session, inbox, move |client| client.rows(&statement, parameters))?;
     receipts.more = rows.len() > CONSUMERS_MAX;
     for row in rows.into_iter().take(CONSUMERS_MAX).map(Fields) {
-        receipts.consumers.push(Receipt { consumer: row.get("name")?, handled_at: row.get("handled_at")? });
         // Ages are compared, because the two databases' clocks may differ.
+        let ages = row.duration("handled_age")?.zip(age);
+        let is_reused =
+            ages.is_some_and(|(of_row, of_event)| is_of_earlier_event(of_row.saturating_sub(of_event).as_secs_f64()));
+        let time = row.get("handled_at")?;
+        let (handled_at, earlier_event_at) = if is_reused { (None, time) } else { (time, None) };
+        receipts.consumers.push(Receipt { consumer: row.get("name")?, handled_at, earlier_event_at });
         if age > row.duration("cutoff_age")? {
             receipts.cutoff = row.get("cutoff")?;
         }

@@ -160,7 +160,9 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
 /// Prints which events the audit left out, and which of its counts are uncertain. This goes to standard error, so that
 /// the user sees it even if standard output is piped.
 fn warn(audit: &Audit, audited: &Audited) {
-    let Audited { on_their_way, not_known, other, .. } = *audited;
+    let Audited { on_their_way, other, .. } = *audited;
+    // Events whose id was used before get a message of their own.
+    let not_known = audited.not_known - audited.reused;
 
     let mut left_out = Vec::new();
     if on_their_way > 0 {
@@ -239,6 +241,14 @@ fn explain_undecided(audited: &Audited) {
             "{count} may be missing, but the inbox's oldest row is newer; if no inbox rows were deleted, add \
              --since to list these events; otherwise record the time up to which rows were deleted in \
              event_inbox_purged"
+        ));
+    }
+    if let Some(row) = audited.first_reused {
+        let count = events(audited.reused);
+        print::error(format_args!(
+            "{count} may be missing, first in row {row}: the inbox has had the event id for over a day longer than \
+             the event exists, so the consumer has probably dropped it as a duplicate; give each event an id that \
+             was never used; to have such an event handled, delete its id from the inbox, and replay the event"
         ));
     }
     if let Some(row) = audited.first_unreadable {

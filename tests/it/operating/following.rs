@@ -14,6 +14,7 @@ fn with_published_event() -> World {
     world.sql(
         "select outbox_append('t', '{}', event_id => 'paid'); update event_outbox set status = 'PUBLISHED'",
     );
+    world.sql("update event_outbox set created_at = '2026-01-31 09:59 UTC'");
     world
 }
 
@@ -48,13 +49,31 @@ fn show_says_which_consumers_have_handled_a_published_event_and_nothing_without_
     let listed = "  billing  no record of this event\n  search   handled at 2026-01-31T10:00:00.000Z\n";
     assert!(said.contains(listed) && said.contains("outboxd status") && !said.contains("cutoff"), "{said}");
     let consumers = json!([
-        { "name": "billing", "handled_at": null },
-        { "name": "search", "handled_at": "2026-01-31T10:00:00.000Z" },
+        { "name": "billing", "handled_at": null, "earlier_event_at": null },
+        { "name": "search", "handled_at": "2026-01-31T10:00:00.000Z", "earlier_event_at": null },
     ]);
     assert_eq!(json_of(&world, &["show", "row:1"])["inbox"]["consumers"], consumers);
 
     world.sql("update event_outbox set status = 'WAITING'");
     assert!(!shown(&world).contains("billing"));
+}
+
+#[test]
+fn a_record_that_is_over_a_day_older_than_the_event_does_not_count_as_handled() {
+    let mut world = with_inbox();
+    let audit = ["audit", "--consumer", "search", "--type", "t", "--since", "2026-01-01T00:00:00Z", "--json"];
+    for (written, is_handled) in [("2026-02-01 09:59 UTC", true), ("2026-02-01 10:01 UTC", false)] {
+        world.sql(&format!("update event_outbox set created_at = '{written}', published_at = '{written}'"));
+        let said = shown(&world);
+        assert_eq!(said.contains("search   handled at"), is_handled, "{said}");
+        assert_eq!(said.contains("search   probably dropped as a duplicate"), !is_handled, "{said}");
+
+        let audited = world.outboxd(&audit);
+        let counts: Value = serde_json::from_str(&audited.stdout).unwrap();
+        let expected = if is_handled { json!([0, 1, 0, 0]) } else { json!([75, 0, 0, 1]) };
+        assert_eq!(json!([audited.code, counts["handled"], counts["missing"], counts["undecided"]]), expected);
+        assert_eq!(audited.stderr.contains("first in row 1: the inbox has had the event id"), !is_handled);
+    }
 }
 
 #[test]

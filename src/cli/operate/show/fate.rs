@@ -72,15 +72,18 @@ pub(super) fn consumer_lines(inbox: &Inbox, table: &TableName) -> Vec<Line> {
     let width = consumers.iter().map(|receipt| receipt.consumer.chars().count() + 1).max().unwrap_or(0);
     for receipt in consumers {
         let line = Line::new("  ").label(Tone::Plain, &receipt.consumer, width);
-        lines.push(match &receipt.handled_at {
-            Some(at) => line.toned(Tone::Good, "handled").text(format_args!(" at {at}")),
-            None => line.text("no record of this event"),
+        lines.push(match (&receipt.handled_at, &receipt.earlier_event_at) {
+            (Some(at), _) => line.toned(Tone::Good, "handled").text(format_args!(" at {at}")),
+            (None, Some(at)) => line.toned(Tone::Bad, "probably dropped as a duplicate").text(format_args!(
+                ": its record of this event id is from {at}, over a day before this event was written"
+            )),
+            (None, None) => line.text("no record of this event"),
         });
     }
     if *more {
         lines.push(Line::new(format_args!("  and more; only the first {} are listed", consumers.len())));
     }
-    if consumers.iter().all(|receipt| receipt.handled_at.is_some()) {
+    if consumers.iter().all(|receipt| receipt.handled_at.is_some() || receipt.earlier_event_at.is_some()) {
         return lines;
     }
 
@@ -106,7 +109,13 @@ pub(super) fn inbox_json(inbox: &Inbox) -> Value {
         Ok(receipts) => receipts,
         Err(why) => return json!({ "error": why }),
     };
-    let consumers = consumers.iter().map(|it| json!({ "name": it.consumer, "handled_at": it.handled_at }));
+    let consumers = consumers.iter().map(|receipt| {
+        json!({
+            "name": receipt.consumer,
+            "handled_at": receipt.handled_at,
+            "earlier_event_at": receipt.earlier_event_at,
+        })
+    });
     json!({
         "consumers": Value::from_iter(consumers),
         "more": more,
