@@ -292,10 +292,9 @@ end
 -- part: stays_cancelled
 -- True if the application has cancelled a row, and the operator has not named it. Never null.
 -- $is_by_id bool
--- $cancelled text: the beginning of such a row's last_error
 case
     when $is_by_id or last_error is null then false
-    when status::text in ('SKIPPED', 'EXPIRED') then starts_with(last_error collate "C", left($cancelled, {last_error_max}))
+    when status::text in ('SKIPPED', 'EXPIRED') then {is_cancelled}
     else false
 end
 

@@ -49,6 +49,7 @@ select
         when not $with_payload or $unreadable && array['payload', 'headers'] then null
         when not {is_secret} then payload
     end as payload,
+    case when 'last_error' <> all($unreadable) then {is_cancelled} else false end as is_cancelled,
     judged.state,
     {time waits.until} as due_at,
     -{age waits.until} as due_in,

@@ -54,6 +54,14 @@ case
     else left({column}, least({last_error_max}, 1000))
 end
 
+-- part: has_mark
+-- True if last_error begins with the text {column}, or with as much of it as the column can store. Never null.
+coalesce(starts_with(last_error collate "C", left({column}, {last_error_max})), false)
+
+-- part: is_cancelled
+-- True if last_error has the mark that schema/0024_cancel.sql writes. Never null.
+{has_mark 'cancelled by the application'}
+
 -- part: identity
 -- Yields a hash that identifies the event in a row of `outbox`. The row id is not enough, because ids are reused after
 -- a restore, a failover to an older copy, or `truncate ... restart identity`. The same goes for event ids that are

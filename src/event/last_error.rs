@@ -24,9 +24,6 @@ pub(crate) const RESENT: &str = "re-sent by hand";
 /// The prefix of `last_error` after an operator has skipped the event without giving a reason.
 pub(crate) const SKIPPED: &str = "skipped by hand";
 
-/// The prefix of `last_error` after the application has cancelled the event. `sql/schema/0024_cancel.sql` writes it.
-pub(crate) const CANCELLED: &str = "cancelled by the application";
-
 /// All prefixes which mean that a queue may already have the message. SQL statements take this list to recognise such
 /// rows.
 pub(crate) const IN_DOUBT_MARKS: [&str; 4] = [UNCONFIRMED, RESENT, NACKED, IN_DOUBT];
@@ -252,12 +249,6 @@ pub(crate) fn may_be_duplicate(last_error: Option<&str>) -> bool {
     // Search the whole text for these two marks, because `retry` puts its own mark before the old text.
     let is_in_doubt = |text: &str| text.contains(NACKED) || text.contains(IN_DOUBT);
     unconfirmed_in_a_row(last_error) > 0 || was_sent_again(last_error) || last_error.is_some_and(is_in_doubt)
-}
-
-/// Returns whether `last_error` says that the application has cancelled the event. A short column truncates the mark.
-pub(crate) fn was_cancelled(last_error: Option<&str>) -> bool {
-    last_error
-        .is_some_and(|text| text.starts_with(CANCELLED) || (!text.is_empty() && CANCELLED.starts_with(text)))
 }
 
 /// Returns whether `last_error` says that an operator has retried the event.

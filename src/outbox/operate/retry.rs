@@ -9,7 +9,7 @@ use super::list::Listed;
 use super::query::Query;
 use super::walk::{FilterCursor, Note, Selection, ids_with};
 use crate::error::Result;
-use crate::event::last_error::{CANCELLED, IN_DOUBT_MARKS, RESENT, RETRIED, was_retried};
+use crate::event::last_error::{IN_DOUBT_MARKS, RESENT, RETRIED, was_retried};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, seconds, values};
 
@@ -132,7 +132,6 @@ fn selection(retry: &Retry, scope: ChangeScope) -> Option<Selection> {
             also_due = is_by_id || retry.filter.statuses.contains(&Status::Failed),
             also_scheduled = is_by_id && retry.rate.is_none(),
             is_by_id,
-            cancelled = CANCELLED,
             retried = RETRIED,
             resent = RESENT,
             in_doubt = IN_DOUBT_MARKS.to_vec(),

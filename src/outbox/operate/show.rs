@@ -57,6 +57,8 @@ pub struct Shown {
     pub standing: Standing,
     /// The time since which the event has been due, if it is. Any wait for an earlier event of its key counts too.
     pub(crate) due_for: Option<Duration>,
+    /// This is true if `last_error` has the mark of the application's cancel.
+    pub(crate) is_cancelled: bool,
 }
 
 /// The payload is left out, because it may hold a secret.
@@ -241,6 +243,7 @@ fn read(row: &Fields, unreadable: &[&str], on_dead: OnDead) -> Result<Shown> {
         payload: row.get::<Option<StoredBytes>>("payload")?.map(|StoredBytes(bytes)| bytes),
         standing: Standing::of(&listed, row.get("state")?, due, on_dead),
         due_for: row.duration("due_for")?,
+        is_cancelled: row.get("is_cancelled")?,
         listed,
     })
 }

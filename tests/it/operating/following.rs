@@ -147,6 +147,23 @@ fn show_says_so_if_its_role_may_not_read_the_inbox() {
 }
 
 #[test]
+fn show_blames_the_application_only_for_an_event_that_a_retry_would_leave_as_cancelled() {
+    for (width, reason) in [("text", "cancelled"), ("varchar(20)", "cancelled by the")] {
+        let mut world = World::new();
+        world.sql(&format!(
+            "alter table event_outbox alter last_error type {width};
+            select outbox_append('t', '{{}}', event_id => name) from unnest('{{operator,application}}'::text[]) as name;
+            select outbox_cancel('application')"
+        ));
+        printed(world.outboxd(&["skip", "operator", "--reason", reason]));
+        let is_blamed = |name| printed(world.outboxd(&["show", name])).contains("the application has cancelled");
+        assert_eq!(["operator", "application"].map(is_blamed), [false, true], "{width}");
+        let retried = json_of(&world, &["retry", "--status", "skipped"]);
+        assert_eq!((&retried["changed"], &retried["cancelled"]), (&json!(1), &json!(1)), "{width}");
+    }
+}
+
+#[test]
 fn show_promises_no_poll_for_a_late_event_and_says_whether_it_sees_a_relay() {
     let mut world = World::new();
     world.configure("min_age = '0s'\ninterval = '1h'");

@@ -10,7 +10,6 @@ use crate::cli::layout::{Line, Tone};
 use crate::config::TableName;
 use crate::diagnosis::peers;
 use crate::error::remedy::Remedy;
-use crate::event::last_error::was_cancelled;
 use crate::outbox::inspect::SeenRelay;
 use crate::outbox::operate::backlog::usual_wait_max;
 use crate::outbox::{Shown, Standing, Status};
@@ -34,9 +33,7 @@ pub(super) fn explanation(
         Standing::Finished(Status::Published) if shown.is_erased() => {
             Some("finished: PUBLISHED, and its secret payload was erased afterwards".into())
         }
-        Standing::Finished(status @ (Status::Skipped | Status::Expired))
-            if was_cancelled(shown.listed.last_error.as_deref()) =>
-        {
+        Standing::Finished(status @ (Status::Skipped | Status::Expired)) if shown.is_cancelled => {
             Some(format!("finished: {status}; the application has cancelled this event").into())
         }
         _ => None,
