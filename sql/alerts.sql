@@ -134,7 +134,7 @@ select *
 from (
     select {expiry_counts}
     from (select status, {expiry_columns} from {table} order by id desc limit $rows_max) as newest
-    where status::text = 'EXPIRED' and {expiry_time} {is_within_last_hour}
+    where status::text = 'EXPIRED' and {expiry_time} {is_within_last_hour} and not {is_given_up}
 ) as expiries
 cross join ({rows_without_status}) as strays
 
@@ -151,13 +151,17 @@ between statement_timestamp() - interval '1 hour' and statement_timestamp() + in
 created_at, available_at, expired_at, fail_count, last_retried_at, last_error
 
 -- part: expired_lately
--- Lists the events that have expired within the last hour, up to $rows_max of the latest.
+-- Lists the events that have expired within the last hour and that nobody has given up, among the $rows_max latest.
 -- $rows_max int8
-select {expiry_columns}
-from {table}
-where status = 'EXPIRED' and available_at {is_within_last_hour}
-order by available_at desc
-limit $rows_max
+select *
+from (
+    select {expiry_columns}
+    from {table}
+    where status = 'EXPIRED' and available_at {is_within_last_hour}
+    order by available_at desc
+    limit $rows_max
+) as latest
+where not {is_given_up}
 
 -- part: expiry_counts
 -- Counts expired events. `refused` counts those that have had a failed attempt, and `short_lived` those whose whole life was

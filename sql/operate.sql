@@ -317,6 +317,10 @@ end
 -- Unlike `has_key`, the test of the length does not read a long key, so an event with a damaged key can be skipped.
 case when octet_length(ordering_key) > 0 and status in ({holding}) then 'ordered' end
 
+-- part: skippable
+-- True if a skip has anything to do for a row that has one of its statuses.
+case when status::text = 'EXPIRED' then not {is_given_up} else true end
+
 -- part: awaits_schedule
 -- True if a row of `outbox` is scheduled for a time that is still to come. The end of a back-off is no schedule, and neither
 -- is the due time that a retry's rate has given.
@@ -325,12 +329,12 @@ case when octet_length(ordering_key) > 0 and status in ({holding}) then 'ordered
 -- name: skip
 -- Marks events as SKIPPED. No column is meant for the time of a skip, from which the retention counts. That time goes into
 -- available_at. If that column has a schedule, which a retry will need, the time goes into last_retried_at.
+-- An EXPIRED event keeps its status and its times, and only gets the mark of a skip, unless it was cancelled meanwhile.
 -- Index: primary key, or the partial index on the ids of unfinished rows or of FAILED and DEAD rows.
 -- Locks: the rows. A row that a relay is sending is skipped.
 -- $statuses text[]: a row is changed only if it still has one of these statuses
 -- $reads_last_error bool: whether last_error can be read
 -- $reason text: the reason that the operator gave, or null
--- $skipped text: the beginning of the new last_error if the operator gave no reason
 with outboxd_free as materialized (
     select id
     from {table} as outbox
@@ -339,14 +343,20 @@ with outboxd_free as materialized (
 ),
 outboxd_changed as (
     update {table} as outbox
-    set status = 'SKIPPED',
-        available_at = case when {awaits_schedule} then outbox.available_at else clock_timestamp() end,
+    set status = case when outbox.status::text = 'EXPIRED' then outbox.status else 'SKIPPED' end,
+        available_at = case
+            when outbox.status::text = 'EXPIRED' or {awaits_schedule} then outbox.available_at
+            else clock_timestamp()
+        end,
         last_retried_at = case when {awaits_schedule} then clock_timestamp() else outbox.last_retried_at end,
         last_error = (
             select {fitted whole}
-            from coalesce(
-                $reason, concat($skipped, case when $reads_last_error then '; was: ' || outbox.last_error end)
-            ) as whole
+            from concat(case when $reads_last_error then '; was: ' || outbox.last_error end) as was,
+                concat(case
+                    when outbox.status::text <> 'EXPIRED' then coalesce($reason, {skip_mark} || was)
+                    when $reads_last_error and {is_cancelled} then outbox.last_error::text
+                    else concat({skip_mark}, ': ' || $reason, was)
+                end) as whole
         )
     where {is_free}
         and {changed_rows status::text = any($statuses)}

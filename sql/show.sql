@@ -2,6 +2,7 @@
 
 -- part: listed
 -- Lists the columns that `outboxd list` prints for an event.
+-- $unreadable text[]: the columns that cannot be read
 id::bigint,
 {text event_id} as event_id,
 {text event_type} as event_type,
@@ -11,7 +12,8 @@ coalesce(fail_count, 0)::bigint as fail_count,
 {time created_at} as created_at,
 {age created_at} as age,
 {time available_at} as available_at,
-{text last_error} as last_error
+{text last_error} as last_error,
+case when 'last_error' <> all($unreadable) then {is_given_up} else false end as is_given_up
 
 -- name: list
 -- Returns the given rows for `outboxd list`, in the order of their ids.

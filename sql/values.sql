@@ -54,13 +54,17 @@ case
     else left({column}, least({last_error_max}, 1000))
 end
 
--- part: has_mark
--- True if last_error begins with the text {column}, or with as much of it as the column can store. Never null.
-coalesce(starts_with(last_error collate "C", left({column}, {last_error_max})), false)
-
 -- part: is_cancelled
--- True if last_error has the mark that schema/0024_cancel.sql writes. Never null.
-{has_mark 'cancelled by the application'}
+-- True if last_error has the mark that schema/0024_cancel.sql writes, or as much of it as the column can store. Never null.
+starts_with(concat(last_error) collate "C", left('cancelled by the application', {last_error_max}))
+
+-- part: skip_mark
+-- Yields the beginning of last_error after a skip. A reason takes its place, except in an EXPIRED row.
+'skipped by hand'
+
+-- part: is_given_up
+-- True if last_error has the mark of a skip or a cancel. An EXPIRED event with such a mark needs no person. Never null.
+({is_cancelled} or starts_with(concat(last_error) collate "C", left({skip_mark}, {last_error_max})))
 
 -- part: identity
 -- Yields a hash that identifies the event in a row of `outbox`. The row id is not enough, because ids are reused after

@@ -52,6 +52,9 @@ impl Outbox {
     /// block its ordering key. The time of the skip is stored in `available_at`, or in `last_retried_at` if the event
     /// is scheduled for later.
     ///
+    /// An EXPIRED event keeps its status and its times. Its `last_error` gets the mark of a skip, with which the event
+    /// no longer raises the alert `expired`.
+    ///
     /// A message that was sent and never confirmed may still reach the consumer, even after its event is skipped.
     ///
     /// The events of an ordering key are skipped from the newest to the oldest. So a running relay may still send the

@@ -240,6 +240,10 @@ fn expired(facts: &AlertFacts, settings: &Settings) -> Option<Finding> {
     let remedy = Remedy::step(
         format!("{cause}; if events expire on purpose, add expired to the setting alert_ignore; see:"),
         shell::outboxd("list --status expired --newest", &settings.database.table),
+    )
+    .then_step(
+        "to give these events up, and so end this alert, run:",
+        shell::outboxd("skip --status expired --newer-than 1h", &settings.database.table),
     );
     Some(alert("expired", text, remedy))
 }

@@ -2,7 +2,8 @@
 //!
 //! Operators read the column, but it is also a row's only record of how earlier attempts ended. The fixed phrases in
 //! this file, called marks, are therefore a stored format, which older relays write and read too. A mark comes first in
-//! the text, because a short column truncates the end.
+//! the text, because a short column truncates the end. Only SQL reads the marks of a skip and of a cancel, so
+//! those are in `sql/values.sql`.
 //!
 //! The code that finds a failure describes it, so `message`, `publisher` and the broker write most of the phrases that
 //! [`reason`] and [`cause`] look for. The tests of those modules read their texts back, and fail if a phrase is
@@ -20,9 +21,6 @@ pub(crate) const RETRIED: &str = "retried by hand";
 
 /// The prefix of `last_error` after an operator has retried an event that was sent before.
 pub(crate) const RESENT: &str = "re-sent by hand";
-
-/// The prefix of `last_error` after an operator has skipped the event without giving a reason.
-pub(crate) const SKIPPED: &str = "skipped by hand";
 
 /// All prefixes which mean that a queue may already have the message. SQL statements take this list to recognise such
 /// rows.

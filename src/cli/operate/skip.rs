@@ -1,4 +1,5 @@
-//! The `outboxd skip` command, which marks WAITING, FAILED or DEAD events as SKIPPED.
+//! The `outboxd skip` command, which marks WAITING, FAILED or DEAD events as SKIPPED, and ends the alert about
+//! EXPIRED ones.
 
 use clap::{ArgMatches, Command};
 use serde_json::Value;
@@ -13,10 +14,13 @@ use crate::cli::print;
 use crate::config::TableName;
 use crate::error::Error;
 use crate::outbox::operate::SKIPPABLE;
-use crate::outbox::{Outbox, Skip};
+use crate::outbox::{Outbox, Skip, Status};
 
 const RELAYS_GO_ON: &str =
     "Relays go on sending while skip runs. Stop them first if no selected event may be sent.";
+
+const ABOUT_EXPIRED: &str = "\
+    To end the alert about an expired event, give its id or --status expired. The event stays EXPIRED.";
 
 pub(super) fn command() -> Command {
     let command =
@@ -38,7 +42,7 @@ pub(super) fn command() -> Command {
         "outboxd skip --status dead --cause unroutable --dry-run",
     );
     filter::with_settings(change::flags(command), &["on_dead"])
-        .after_help(format!("{RELAYS_GO_ON}\n\n{examples}"))
+        .after_help(format!("{RELAYS_GO_ON}\n\n{ABOUT_EXPIRED}\n\n{examples}"))
 }
 
 pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Error> {
@@ -72,6 +76,9 @@ pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
     if let (true, Some(key)) = (head_only, key) {
         skipped.is_filtered_out = false;
         sentences.push(about_head(&key, &skipped.performed, outbox.table()));
+    }
+    if skipped.performed.changes.examples.iter().any(|event| event.status == Status::Expired.name()) {
+        sentences.push(Line::new("an expired event stays EXPIRED, and raises no alert once it is skipped"));
     }
     let why_left = |status| (!SKIPPABLE.contains(&status)).then_some("finished events cannot be skipped");
     let exit = skipped.report(why_left, sentences, Value::Null);

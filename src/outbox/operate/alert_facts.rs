@@ -62,7 +62,8 @@ pub(crate) struct AlertFacts {
     pub(crate) future: Strays,
     /// The newest rows that have no known status. With [`History::None`], this and the next three stay empty.
     pub(crate) without_status: Strays,
-    /// The number of events that have expired within the last hour. It may be a lower bound.
+    /// The number of events that have expired within the last hour, and were neither skipped nor cancelled. It may be a
+    /// lower bound.
     pub(crate) expired: u64,
     /// The number of those events that have had a failed attempt.
     pub(crate) expired_after_refusal: u64,

@@ -48,21 +48,24 @@ pub struct Retry {
     pub dry_run: bool,
 }
 
+/// The statuses of the events that may still be sent. A skip takes these unless its filter names events or statuses.
+pub(super) const UNSENT: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dead];
+
 /// The statuses of the events that can be skipped.
-pub(crate) const SKIPPABLE: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dead];
+pub(crate) const SKIPPABLE: [Status; 4] = [Status::Waiting, Status::Failed, Status::Dead, Status::Expired];
 
 /// The arguments of [`Outbox::skip`], which marks events as SKIPPED so that they are not sent.
 #[derive(Debug, Clone)]
 pub struct Skip {
-    /// Selects the events to skip. Only WAITING, FAILED and DEAD events can match. If the filter lists no status, all
-    /// of those statuses match.
+    /// Selects the events to skip. A filter without a status selects WAITING, FAILED and DEAD events. An EXPIRED
+    /// event must be selected by id or by status.
     pub filter: Filter,
     /// If this is true, only the event that blocks the filter's ordering key is skipped, provided that it matches the
     /// filter. The first event of a key blocks it if that event is DEAD, backing off or scheduled. An event that is
     /// due, or only younger than `min_age`, is not skipped.
     pub head_only: bool,
     /// The text to store in `last_error`. With `None`, the column gets `skipped by hand`, followed by its previous
-    /// text.
+    /// text. An EXPIRED event gets both of those, with the reason between them.
     pub reason: Option<String>,
     /// The maximum number of events to skip, or `None` for no limit. A limit takes the events with the lowest ids.
     pub limit: Option<u64>,

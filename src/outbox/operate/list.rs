@@ -59,6 +59,8 @@ pub struct Listed {
     /// The reason why the last attempt was not confirmed, or the note of a retry, a skip or an expiry, truncated to
     /// 1,000 characters.
     pub last_error: Option<String>,
+    /// This is true if `last_error` has the mark of a skip or a cancel.
+    pub(crate) is_given_up: bool,
 }
 
 /// The result of [`Outbox::list`].
@@ -166,6 +168,7 @@ impl Listed {
             age: row.duration("age")?,
             available_at: row.get("available_at")?,
             last_error: text("last_error", 1000)?,
+            is_given_up: row.get("is_given_up")?,
         })
     }
 }

@@ -5,21 +5,24 @@
 //! ones. Neither a running relay nor the death of this process can then leave a gap in a key, and no relay has to
 //! pause.
 
-use super::change::{ChangeScope, Changes, SKIPPABLE, Skip};
+use super::change::{ChangeScope, Changes, SKIPPABLE, Skip, UNSENT};
 use super::edit::{Action, Edit, ShouldContinue, Unskipped};
 use super::filter::{Filter, Reference, Status};
 use super::list::Listed;
 use super::named::rows_of;
 use super::walk::{FilterCursor, Match, Note, Selection, ids_with};
 use crate::error::Result;
-use crate::event::last_error::SKIPPED;
 use crate::outbox::Outbox;
 use crate::outbox::sql::values;
 
 impl Skip {
     /// Returns true if a skip has nothing left to do for this event.
     pub(crate) fn is_done(event: &Listed) -> bool {
-        Status::parse(&event.status) == Some(Status::Skipped)
+        match Status::parse(&event.status) {
+            Some(Status::Skipped) => true,
+            Some(Status::Expired) => event.is_given_up,
+            _ => false,
+        }
     }
 }
 
@@ -38,7 +41,8 @@ pub(crate) fn skip(
         last: Some(scope.last),
         limit: skip.limit,
         note: (!skip.dry_run).then_some("{skip_note}"),
-        own: values![reason, skipped = SKIPPED],
+        applies: Some("{skippable}"),
+        own: values![reason],
         ..Selection::default()
     };
     let oldest = FilterCursor::open(outbox, selection.clone(), scope.began)?;
@@ -125,12 +129,13 @@ impl Ordered {
 /// Returns the filter for the events to skip, or `None` if no event can match.
 fn filter_of(outbox: &mut Outbox, skip: &Skip) -> Result<Option<Filter>> {
     if !skip.head_only {
-        return Ok(skip.filter.within(&SKIPPABLE, &SKIPPABLE));
+        let usual: &[Status] = if skip.filter.events.is_empty() { &UNSENT } else { &SKIPPABLE };
+        return Ok(skip.filter.within(&SKIPPABLE, usual));
     }
     let Some(head) = blocking_head(outbox, &skip.filter)? else { return Ok(None) };
     // The skip requires the status that was just read. If someone retries a DEAD event in the meantime, that event no
     // longer blocks its key and must not be skipped.
-    let filter = skip.filter.within(Status::parse(&head.status).as_slice(), &SKIPPABLE);
+    let filter = skip.filter.within(Status::parse(&head.status).as_slice(), &UNSENT);
     Ok(filter.map(|filter| Filter { events: vec![Reference::Row(head.id)], ..filter }))
 }
 

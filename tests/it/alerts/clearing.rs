@@ -35,6 +35,46 @@ fn due_ends_when_a_relay_runs() {
 }
 
 #[test]
+fn expired_ends_with_a_skip_that_changes_only_the_last_error() {
+    let mut world = World::new();
+    let expire = |world: &mut World, id: &str| {
+        world.sql(&format!(
+            "insert into event_outbox (event_id, event_type, payload, expired_at) values ('{id}', 't', '{{}}', now())"
+        ));
+        world.once(&[], 0);
+    };
+    let column = |world: &mut World, value: &str| -> Vec<String> {
+        let sql = format!("select array_agg(({value})::text order by id) from event_outbox as outbox");
+        world.client.query_one(&sql, &[]).unwrap().get(0)
+    };
+    let skipped = |world: &World, arguments: &[&str]| {
+        let output = world.outboxd(&[&["skip"], arguments].concat());
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.stdout.lines().next().unwrap().to_owned()
+    };
+    for id in ["named", "cancelled", "other"] {
+        expire(&mut world, id);
+    }
+    world.sql("select outbox_cancel('cancelled')");
+    let before = column(&mut world, "to_jsonb(outbox) - 'last_error'");
+
+    assert_eq!(skipped(&world, &["--all"]), "skipped 0 events");
+    assert_eq!(skipped(&world, &["named", "cancelled", "--reason", "seen"]), "skipped 1 event");
+    assert_eq!(skipped(&world, &["named"]), "skipped 0 events");
+    let alert = raised(&world, "expired");
+    assert!(alert.contains("1 event has expired") && follow(&world, &alert, "skip").contains("skipped 1 event"));
+    assert_quiet(&world, &[]);
+
+    assert_eq!(column(&mut world, "to_jsonb(outbox) - 'last_error'"), before);
+    let marks = column(&mut world, "split_part(last_error, '; was: expired_at passed', 1)");
+    assert_eq!(marks, ["skipped by hand: seen", "cancelled by the application", "skipped by hand"]);
+    world.sql("drop index event_outbox_expired");
+    assert_quiet(&world, &[]);
+    expire(&mut world, "next");
+    raised(&world, "expired");
+}
+
+#[test]
 fn unknown_status_ends_when_the_status_is_corrected() {
     let mut world = World::new();
     world.sql("alter table event_outbox alter status drop not null");

@@ -13,7 +13,7 @@ const SAMPLES: Texts = &[
     ("adopt.values", "status"),
     ("among", "{among_due}"),
     ("append", "outbox_append"),
-    ("applies", "{retryable_or_scheduled}"),
+    ("applies", "{retryable_or_scheduled} and {skippable}"),
     ("behind", "sequence::behind"),
     ("beyond", ">"),
     ("changed_rows", "{rows_by_ctid {column}}"),

@@ -56,7 +56,7 @@ fn a_filter_cannot_make_a_command_take_a_status_that_it_must_leave_alone() {
     let before = contents(&mut world);
     for (command, statuses) in [
         (Command::Purge, &[Status::Waiting, Status::Failed][..]),
-        (Command::Skip, &[Status::Published, Status::Expired, Status::Skipped]),
+        (Command::Skip, &[Status::Published, Status::Skipped]),
         (Command::Retry, &[Status::Waiting]),
     ] {
         assert_eq!(run(&world.database.url, command, statuses, |_| true).matched, 0, "{command:?}");

@@ -159,6 +159,7 @@ impl Line {
     fn statuses(&self) -> &[&str] {
         match self.command {
             _ if !self.statuses.is_empty() => &self.statuses,
+            "skip" if self.ids.is_some() => &["WAITING", "FAILED", "DEAD", "EXPIRED"],
             "skip" => &["WAITING", "FAILED", "DEAD"],
             "purge" => &["PUBLISHED", "EXPIRED", "SKIPPED"],
             _ if self.ids.is_some() => &["FAILED", "DEAD", "SKIPPED"],
@@ -266,7 +267,7 @@ fn retry_changes_exactly_the_selected_events() {
 
 #[test]
 fn skip_changes_exactly_the_selected_events() {
-    check_random_lines("skip", &["WAITING", "FAILED", "DEAD"]);
+    check_random_lines("skip", &["WAITING", "FAILED", "DEAD", "EXPIRED"]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use crate::error::Result;
 use crate::event::real_key;
 use crate::outbox::Outbox;
-use crate::outbox::operate::change::SKIPPABLE;
+use crate::outbox::operate::change::UNSENT;
 use crate::outbox::operate::filter::Status;
 use crate::outbox::operate::list::{Listed, listed};
 
@@ -24,7 +24,7 @@ impl Unskipped {
     /// Remembers those of `rows` that may still be sent.
     pub(super) fn add(&mut self, outbox: &mut Outbox, rows: &[i64]) -> Result<()> {
         for event in listed(outbox, rows)? {
-            let may_be_sent = Status::parse(&event.status).is_some_and(|status| SKIPPABLE.contains(&status));
+            let may_be_sent = Status::parse(&event.status).is_some_and(|status| UNSENT.contains(&status));
             let Some(key) = real_key(event.ordering_key.as_ref()).filter(|_| may_be_sent) else { continue };
             let highest = self.highest_ids.entry(key.clone()).or_insert(event.id);
             *highest = event.id.max(*highest);
