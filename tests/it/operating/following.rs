@@ -220,6 +220,18 @@ fn relay_states(world: &World) -> Vec<String> {
 }
 
 #[test]
+fn a_relay_is_seen_although_its_application_name_has_characters_that_postgresql_rewrites() {
+    for name in ["outbox-z%C3%BCrich", "tab%09", &"%C3%BC".repeat(70)] {
+        let mut world = World::new();
+        world.database.url += &format!("?application_name={name}");
+        world.insert(&world.queue(), "{}");
+        let relay = world.start(&[]);
+        world.wait_for_published_by(&relay, 1);
+        wait_until("status lists the relay", DEADLINE, || (relay_states(&world) == ["working"]).then_some(()));
+    }
+}
+
+#[test]
 fn status_lists_each_relay_once_and_leaves_out_stage_1() {
     let mut world = World::new();
     let queue = world.queue();

@@ -222,6 +222,11 @@ impl DatabaseAddress {
             // The client's underlying error is safe to show: it names the parameter, and never its value.
             error.source().map_or_else(|| FORM.into(), ToString::to_string)
         })?;
+        // PostgreSQL rewrites all but printable ASCII in the name, and a changed name would look like a pooler.
+        let is_unprintable = |c: char| !(' '..='~').contains(&c);
+        if let Some(name) = options.get_application_name().map(|name| name.replace(is_unprintable, "?")) {
+            options.application_name(&name);
+        }
         options.ssl_mode(match tls.mode {
             TlsMode::Disable => SslMode::Disable,
             TlsMode::Prefer => SslMode::Prefer,
