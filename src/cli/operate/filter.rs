@@ -216,9 +216,11 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     duration_in(text, ..=TIME_MAX, "expected a duration, such as 30s, 5min or 7d")
 }
 
-/// Parses the value of `--since` or `--until`: either a duration before now, or an RFC 3339 timestamp.
+/// Parses the value of `--since` or `--until`: either a duration before now, or a time as RFC 3339 or psql writes it.
 fn when(text: &str) -> Result<When, String> {
-    match text.parse::<DateTime<FixedOffset>>() {
+    // psql leaves the minutes out of an offset such as `+02`.
+    let of_psql = |_| DateTime::parse_from_str(text, "%Y-%m-%d %H:%M:%S%.f%#z");
+    match text.parse::<DateTime<FixedOffset>>().or_else(of_psql) {
         // An earlier time is a program's value for a time that was never set, such as the year 1.
         Ok(time) if time.timestamp() >= 0 => Ok(When::At(time.into())),
         _ => {
@@ -273,6 +275,9 @@ mod tests {
             ("2026-01-31T13:00:00+01:00", Some(When::At(noon))),
             ("2026-01-31T06:30:00-05:30", Some(When::At(noon))),
             ("2026-01-31 13:00:00+0100", Some(When::At(noon))),
+            ("2026-01-31 14:00:00+02", Some(When::At(noon))),
+            ("2026-01-31 09:00:00.25-03", Some(When::At(noon + Duration::from_millis(250)))),
+            ("2026-01-31 12:00:00", None),
             ("2026-01-31T12:00:00.250000000000Z", Some(When::At(noon + Duration::from_millis(250)))),
             ("2026-01-31T11:59:60Z", Some(When::At(noon))),
             ("1970-01-01T00:00:00Z", Some(When::At(UNIX_EPOCH))),
