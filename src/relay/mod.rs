@@ -146,8 +146,9 @@ impl Tick {
 ///
 /// Any number of relays may work on one table, in one process or in many. They share nothing but the table, and must
 /// publish to the same broker. A new relay claims nothing while a working one has, or may have, another broker. Its
-/// ticks then fail with [`Kind::Configuration`](crate::error::Kind::Configuration), except that `run` and `spawn` stand
-/// by without an error if the broker may be the same. A new relay without routes likewise yields to one that has some.
+/// ticks then fail with [`Kind::Configuration`](crate::error::Kind::Configuration), and it is not ready. `run` and
+/// `spawn` stand by without an error in two cases only: if a cluster at the same hosts has another name, and if the new
+/// relay has no routes while the working one has some.
 /// `docs/scaling.md` says when relays cannot see each other.
 ///
 /// | way to run | returns | applies `retention` and `listen` | checks the table |

@@ -56,7 +56,7 @@ pub(super) enum Nudges {
     StayPending,
 }
 
-/// Says what a polling relay does if a working relay certainly publishes to another broker.
+/// Says what a polling relay does if a working relay probably publishes to another broker.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnRefusal {
     /// The relay reports an outage until the other relay is gone, because its host must go on.
