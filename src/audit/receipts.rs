@@ -78,8 +78,9 @@ fn read(
     for row in rows.into_iter().take(CONSUMERS_MAX).map(Fields) {
         // Ages are compared, because the two databases' clocks may differ.
         let ages = row.duration("handled_age")?.zip(age);
-        let is_reused =
-            ages.is_some_and(|(of_row, of_event)| is_of_earlier_event(of_row.saturating_sub(of_event).as_secs_f64()));
+        let is_reused = ages.is_some_and(|(of_row, of_event)| {
+            is_of_earlier_event(of_row.saturating_sub(of_event).as_secs_f64())
+        });
         let time = row.get("handled_at")?;
         let (handled_at, earlier_event_at) = if is_reused { (None, time) } else { (time, None) };
         receipts.consumers.push(Receipt { consumer: row.get("name")?, handled_at, earlier_event_at });

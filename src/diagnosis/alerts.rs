@@ -73,7 +73,7 @@ pub(crate) fn of(seen: &Observation, settings: &Settings) -> Vec<Finding> {
         seen.read_only_scope.as_deref().map(|scope| with_check(&read_only(scope))),
         // No relay with this role would ever send the hidden events.
         events.hidden.clone().map(|finding| pointing_to_check(ROW_SECURITY, finding, table)),
-        late(events.due).map(|wait| due(wait, table)),
+        late(events.due).map(|wait| due(wait, seen.peers.has_working_relay(), table)),
         late(events.refused).map(|wait| refused(wait, table)),
         dead(events, table),
         late(events.held_back).map(|wait| held_back(wait, table)),
@@ -111,7 +111,7 @@ pub(super) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableN
     let text =
         format!("source {} has rows that have been pending for over {}", survey.name, text::age(late_after));
     let remedy = Remedy::step(
-        "is a relay running, and does its configuration have this source? If so, the relay is too slow, a \
+        "only a relay whose configuration has this source moves its rows. If such a relay runs, it is too slow, a \
          transaction has locked a row, or the setting time_zone is wrong; see:",
         shell::outboxd("status", table),
     );
@@ -167,10 +167,12 @@ fn show(row: i64, table: &TableName) -> ShellCommand {
     shell::outboxd("show", table).value(shell::row(row))
 }
 
-fn due(wait: Wait, table: &TableName) -> Finding {
+fn due(wait: Wait, has_relay: bool, table: &TableName) -> Finding {
     let text = format!("the oldest due event has been due for {}", text::age(wait.time));
+    let relay =
+        if has_relay { "a relay is running, so" } else { "is a relay running? If not, start one. If so," };
     let remedy = Remedy::step(
-        "is a relay running? If not, start one. If so, a route's exchange may be missing; see:",
+        format!("{relay} a route's exchange may be missing; see:"),
         shell::outboxd("check", table),
     )
     .then_step(format!("if no exchange is missing, {OTHER_CAUSES}; see:"), show(wait.row, table));

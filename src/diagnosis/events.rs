@@ -35,7 +35,7 @@ pub(super) fn check(
 ) -> Vec<Finding> {
     peers::doubt_max_failures(outbox, peers);
     let failed = |error| vec![database::failed(ITEM, &error)];
-    let of_backlog = of_backlog(outbox, settings, could_send).unwrap_or_else(failed);
+    let of_backlog = of_backlog(outbox, settings, peers, could_send).unwrap_or_else(failed);
     let as_warning = |finding: Finding| match finding.state {
         State::Ok => finding,
         _ => Finding { item: ITEM, state: State::Warning, ..finding },
@@ -53,7 +53,12 @@ pub(super) fn check(
     findings
 }
 
-fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Result<Vec<Finding>> {
+fn of_backlog(
+    outbox: &mut Outbox,
+    settings: &Settings,
+    peers: &Peers,
+    could_send: bool,
+) -> Result<Vec<Finding>> {
     let table = &settings.database.table;
     let backlog = sample_backlog(outbox)?;
     let keys = outbox.blocked_keys()?;
@@ -61,6 +66,8 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
         late_after: alerts::usually_late_after(settings),
         counts: Some(outbox.unfinished()?),
         backlog: Some(backlog.clone()),
+        // Another part of `check` reports how the relays differ.
+        peers: Peers { relays: peers.relays.clone(), ..Peers::default() },
         ..Observation::default()
     };
     seen.complete(outbox, Depth::CHECK)?;
@@ -86,7 +93,7 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
         findings.push(Finding::ok(ITEM, format!("no event is dead, backing off or blocked{scope}")));
     }
     if could_send {
-        findings.extend(overdue.into_iter().next().or_else(|| unattended(&backlog, settings)));
+        findings.extend(overdue.into_iter().next().or_else(|| unattended(&backlog, peers, settings)));
     }
     Ok(findings)
 }
@@ -160,10 +167,14 @@ pub(crate) fn backoff_note(outbox: &mut Outbox, backlog: &Backlog) -> Remedy {
 
 /// Returns a warning if events have been due for several polls, which suggests that no relay is running. Call it only
 /// after both servers were found usable.
-pub(crate) fn unattended(backlog: &Backlog, settings: &Settings) -> Option<Finding> {
+pub(crate) fn unattended(backlog: &Backlog, peers: &Peers, settings: &Settings) -> Option<Finding> {
     let text =
         "events have been due for several poll intervals, although the database and the broker are usable";
-    let remedy = format!("is a relay running? Look at its service or container; if one is, {OTHER_CAUSES}");
+    let remedy = if peers.has_working_relay() {
+        format!("a relay is running, so {OTHER_CAUSES}")
+    } else {
+        format!("is a relay running? Look at its service or container; if one is, {OTHER_CAUSES}")
+    };
     backlog.is_left_lying(settings.interval).then(|| Finding::warning(ITEM, text, remedy))
 }
 
@@ -176,7 +187,7 @@ mod tests {
         let warns = |seconds, interval| {
             let backlog =
                 Backlog { due: 1, oldest_due: Some(Duration::from_secs(seconds)), ..Backlog::default() };
-            unattended(&backlog, &Settings { interval, ..Settings::defaults() }).is_some()
+            unattended(&backlog, &Peers::default(), &Settings { interval, ..Settings::defaults() }).is_some()
         };
         assert_eq!([149, 151].map(|it| warns(it, Duration::from_secs(30))), [false, true]);
         assert_eq!([59, 61].map(|it| warns(it, Duration::from_millis(10))), [false, true]);

@@ -233,7 +233,8 @@ impl Replayed {
     /// Returns whether the queue may lack events that the outbox still has.
     pub(crate) fn leaves_work(&self) -> bool {
         let Self { expired, erased, overtaken, refused, dropped, postponed, unaccounted, .. } = self;
-        self.stopped.is_some() || expired + erased + overtaken + refused + dropped + postponed + unaccounted > 0
+        self.stopped.is_some()
+            || expired + erased + overtaken + refused + dropped + postponed + unaccounted > 0
     }
 }
 

@@ -26,7 +26,7 @@ impl Overview {
     pub(super) fn lines(&self, min_age: &str) -> Vec<Line> {
         let mut lines = vec![named("table").text(&self.table), self.database_line(), self.broker_line()];
         if let Ok(seen) = &self.database {
-            lines.extend(relay_lines(&seen.relays));
+            lines.extend(relay_lines(&seen.relays, self.broker.as_ref().is_ok_and(|it| it.alarms.is_ok())));
         }
         if let Ok(broker) = &self.broker {
             lines.extend(broker.queues.iter().map(|queue| queue_line(queue, self.database.is_ok())));
@@ -113,13 +113,17 @@ impl Overview {
     }
 }
 
-fn relay_lines(relays: &[SeenRelay]) -> Vec<Line> {
+/// The database shows only that a relay runs, so no relay is called working beside a broker that takes no messages.
+fn relay_lines(relays: &[SeenRelay], is_broker_usable: bool) -> Vec<Line> {
     if relays.is_empty() {
         return vec![named("relay").text(format_args!("none is seen; {}", peers::UNSEEN))];
     }
     let line = |relay: &SeenRelay| {
-        let (tone, state) =
-            if relay.works { (Tone::Good, "working") } else { (Tone::Warning, "standing by") };
+        let (tone, state) = match (relay.works, is_broker_usable) {
+            (true, true) => (Tone::Good, "working"),
+            (true, false) => (Tone::Plain, "running"),
+            (false, _) => (Tone::Warning, "standing by"),
+        };
         let address = relay.address.as_ref().map(|address| format!(", from {address}")).unwrap_or_default();
         named("relay").toned(tone, state).text(format_args!(" for {}{address}", text::age(relay.age)))
     };

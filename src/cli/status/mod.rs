@@ -157,7 +157,7 @@ fn read_database(
     }
 
     let could_send = broker.is_some_and(|broker| broker.alarms.is_ok()) && !server.read_only;
-    let unattended = if could_send { events::unattended(&backlog, config) } else { None };
+    let unattended = if could_send { events::unattended(&backlog, &peers, config) } else { None };
 
     let late_after = alerts::usually_late_after(config);
     let sources = diagnosis::sources::survey(outbox, Counting::PendingAndLate(late_after));

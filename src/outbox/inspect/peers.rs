@@ -133,6 +133,10 @@ pub(crate) struct SeenRelay {
 }
 
 impl Peers {
+    pub(crate) fn has_working_relay(&self) -> bool {
+        self.relays.iter().any(|relay| relay.works)
+    }
+
     /// Adds the session in `row` to its relay. A relay that has taken over may still have a session that stood by.
     fn add_relay(&mut self, row: &Row, works: bool, age: Duration) -> QueryResult<()> {
         // A session that is just taking its locks may not have that of the id yet.

@@ -321,7 +321,11 @@ impl Relation {
     pub(super) fn read(client: &mut Client, table: &TableName) -> QueryResult<Self> {
         let row = client.row(
             &sql::with_parts(sql::table::RELATION),
-            values![table = quoted_table(table), schema = &table.schema, replays = sql::quoted_replays(table)],
+            values![
+                table = quoted_table(table),
+                schema = &table.schema,
+                replays = sql::quoted_replays(table)
+            ],
         )?;
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
         Ok(from_row!(row => Self {

@@ -346,17 +346,24 @@ impl Init<'_, '_> {
     /// Takes the payloads out of `pg_stats`, and returns true if that has changed the table. Samples that cannot be
     /// deleted now are an error only if they may hold a secret.
     fn stop_statistics(&mut self, relation: &Relation) -> Result<bool> {
-        let stopped = self.retry_on_lock_timeout(|client| match statistics::stop(client, &relation.table) {
-            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(Stopped::NothingToDo),
-            stopped => stopped,
-        })?;
+        let stopped =
+            self.retry_on_lock_timeout(|client| match statistics::stop(client, &relation.table) {
+                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+                    Ok(Stopped::NothingToDo)
+                }
+                stopped => stopped,
+            })?;
         if stopped != Stopped::WithOldSamples {
             return Ok(stopped == Stopped::Completely);
         }
 
         let table = self.table;
-        let what = format!("table {table} is too busy to be locked, so pg_stats keeps samples of its payloads");
-        let remedy = Remedy::step("all else is done; to delete them, run this in a quiet moment:", self.command("init"));
+        let what =
+            format!("table {table} is too busy to be locked, so pg_stats keeps samples of its payloads");
+        let remedy = Remedy::step(
+            "all else is done; to delete them, run this in a quiet moment:",
+            self.command("init"),
+        );
         // The definition is read again, because `init` may just have built the index of secret events.
         if TableDefinition::read(self.connection, table)?.capabilities().secret_index == SecretIndex::Used {
             let what = format!("{what}, which may be secret");

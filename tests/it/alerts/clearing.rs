@@ -62,7 +62,9 @@ fn expired_ends_with_a_skip_that_changes_only_the_last_error() {
     assert_eq!(skipped(&world, &["named", "cancelled", "--reason", "seen"]), "skipped 1 event");
     assert_eq!(skipped(&world, &["named"]), "skipped 0 events");
     let alert = raised(&world, "expired");
-    assert!(alert.contains("1 event has expired") && follow(&world, &alert, "skip").contains("skipped 1 event"));
+    assert!(
+        alert.contains("1 event has expired") && follow(&world, &alert, "skip").contains("skipped 1 event")
+    );
     assert_quiet(&world, &[]);
 
     assert_eq!(column(&mut world, "to_jsonb(outbox) - 'last_error'"), before);
@@ -184,7 +186,7 @@ mod slow {
         world.sql("insert into mails (body, created_at) values (null, now())");
         assert!(raised(&world, "source").contains("payload"));
         world.sql(&format!("update mails set body = '{{}}', created_at = {LAST_WEEK}"));
-        assert!(raised(&world, "source_late").contains("is a relay running"));
+        assert!(raised(&world, "source_late").contains("only a relay whose configuration"));
         world.once(&["--routing-key", &world.queue()], 0);
         assert_quiet(&world, &[]);
     }

@@ -36,10 +36,9 @@ fn late_events_and_rows_are_blamed_on_the_relay_only_while_the_broker_is_usable(
     world.sql("insert into mails default values");
     write(&mut world, 1, "created_at", "now() - interval '1 hour'");
     let broker = world.proxy_broker();
-    for (is_down, advice, wrong_advice) in [
-        (false, "is a relay running", "a server is not usable"),
-        (true, "a server is not usable", "is a relay running"),
-    ] {
+    for (is_down, advice, wrong_advice) in
+        [(false, "relay run", "a server is not usable"), (true, "a server is not usable", "relay run")]
+    {
         broker.refuse(is_down);
         for command in ["alerts", "status"] {
             let printed = world.outboxd(&[command, "--config", world.config_path()]).stdout;

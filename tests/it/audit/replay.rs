@@ -202,10 +202,11 @@ fn the_library_leaves_the_events_of_overtaken_keys_as_its_example_does() {
     let shop = with_overtaken_key();
     let settings = shop.world.settings();
     let mut rows = outboxd::replay::Rows::default();
-    let audited = outboxd::Outbox::with(&settings).audit(&outboxd::outbox::Audit::new("billing"), |missing, _| {
-        rows.extend(missing.iter().map(|event| event.id));
-        true
-    });
+    let audited =
+        outboxd::Outbox::with(&settings).audit(&outboxd::outbox::Audit::new("billing"), |missing, _| {
+            rows.extend(missing.iter().map(|event| event.id));
+            true
+        });
     let mut replay = Replay::to(&shop.queue);
     replay.rows = Some(rows);
     replay.leave_overtaken(&audited.unwrap());

@@ -130,6 +130,28 @@ fn status_still_reports_one_server_if_the_other_is_down() {
 }
 
 #[test]
+fn status_does_not_ask_for_a_relay_that_it_lists_or_call_it_working_without_a_broker() {
+    let mut world = World::new();
+    world.insert(&world.queue(), "{}");
+    let relay = world.start(&["--interval", "1h"]);
+    world.wait_for_published_by(&relay, 1);
+    // The first age causes only a warning, and the second an alert.
+    for age in ["4 minutes", "1 hour"] {
+        world.sql(&format!(
+            "update event_outbox set status = 'WAITING', published_at = null, created_at = now() - interval '{age}'"
+        ));
+        for command in ["status", "check"] {
+            let said = world.outboxd(&[command]).stdout;
+            assert!(said.contains("a relay is running, so") && !said.contains("running?"), "{said}");
+        }
+    }
+
+    assert!(ends(0, &["status"], &world.env()).stdout.contains("relay     working for"));
+    let said = ends(69, &["status"], &servers_env(&world.database.url, &no_broker())).stdout;
+    assert!(said.contains("relay     running for"), "{said}");
+}
+
+#[test]
 fn status_names_a_missing_table_and_suggests_init() {
     let world = World::new();
     let arguments = ["status", "--table", "app.nowhere"];

@@ -71,7 +71,10 @@ fn a_record_that_is_over_a_day_older_than_the_event_does_not_count_as_handled() 
         let audited = world.outboxd(&audit);
         let counts: Value = serde_json::from_str(&audited.stdout).unwrap();
         let expected = if is_handled { json!([0, 1, 0, 0]) } else { json!([75, 0, 0, 1]) };
-        assert_eq!(json!([audited.code, counts["handled"], counts["missing"], counts["undecided"]]), expected);
+        assert_eq!(
+            json!([audited.code, counts["handled"], counts["missing"], counts["undecided"]]),
+            expected
+        );
         assert_eq!(audited.stderr.contains("first in row 1: the inbox has had the event id"), !is_handled);
     }
 }
@@ -156,7 +159,8 @@ fn show_blames_the_application_only_for_an_event_that_a_retry_would_leave_as_can
             select outbox_cancel('application')"
         ));
         printed(world.outboxd(&["skip", "operator", "--reason", reason]));
-        let is_blamed = |name| printed(world.outboxd(&["show", name])).contains("the application has cancelled");
+        let is_blamed =
+            |name| printed(world.outboxd(&["show", name])).contains("the application has cancelled");
         assert_eq!(["operator", "application"].map(is_blamed), [false, true], "{width}");
         let retried = json_of(&world, &["retry", "--status", "skipped"]);
         assert_eq!((&retried["changed"], &retried["cancelled"]), (&json!(1), &json!(1)), "{width}");
@@ -227,7 +231,9 @@ fn a_relay_is_seen_although_its_application_name_has_characters_that_postgresql_
         world.insert(&world.queue(), "{}");
         let relay = world.start(&[]);
         world.wait_for_published_by(&relay, 1);
-        wait_until("status lists the relay", DEADLINE, || (relay_states(&world) == ["working"]).then_some(()));
+        wait_until("status lists the relay", DEADLINE, || {
+            (relay_states(&world) == ["working"]).then_some(())
+        });
     }
 }
 
