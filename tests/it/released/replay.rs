@@ -1,4 +1,4 @@
-//! `audit`, `replay` and `config` keep their JSON, and a replay resumes at a stored checkpoint.
+//! The commands of an incident and `config` keep their JSON, and a replay resumes at a stored checkpoint.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +6,10 @@ use serde_json::Value;
 
 use super::command_line::fields;
 use super::releases::{snapshot, stored, world};
+use super::scene::Scene;
 use crate::audit::shop::named;
-use crate::world::{World, run_in_shell};
+use crate::harness::wait_until;
+use crate::world::{DEADLINE, World, run_in_shell};
 
 fn restored() -> World {
     let world = world();
@@ -24,22 +26,39 @@ fn json(world: &World, line: &str, code: i32) -> Value {
     serde_json::from_str(&output.stdout).unwrap()
 }
 
-#[test]
-fn audit_replay_and_config_keep_their_fields_and_exit_codes() {
+/// Runs the commands of a snapshot, and expects each to keep its exit code and its fields.
+fn assert_keeps_fields(world: &World, file: &str) {
     #[derive(serde::Deserialize)]
     struct Recorded {
         command: String,
         exit: i32,
         fields: BTreeSet<String>,
     }
-    let world = restored();
-    world.broker.declare_queue("replayed", &[]);
-    for recorded in serde_json::from_str::<Vec<Recorded>>(&snapshot("fields.json")).unwrap() {
+    for recorded in serde_json::from_str::<Vec<Recorded>>(&snapshot(file)).unwrap() {
         let mut found = BTreeSet::new();
-        fields(&json(&world, &recorded.command, recorded.exit), "", &mut found);
+        fields(&json(world, &recorded.command, recorded.exit), "", &mut found);
         let gone: Vec<_> = recorded.fields.difference(&found).collect();
         assert!(gone.is_empty(), "gone from `{}`: {gone:#?}", recorded.command);
     }
+}
+
+#[test]
+fn audit_replay_and_config_keep_their_fields_and_exit_codes() {
+    let world = restored();
+    world.broker.declare_queue("replayed", &[]);
+    assert_keeps_fields(&world, "fields.json");
+}
+
+#[test]
+fn the_commands_of_an_incident_keep_their_fields_and_exit_codes() {
+    let mut world = Scene::empty().after_init().world;
+    world.sql(&snapshot("incident/rows.sql"));
+    world.broker.declare_queue("billing", &[]);
+    let _relay = world.start(&[]);
+    wait_until("status lists the relay", DEADLINE, || {
+        json(&world, "outboxd status --json", 0)["relays"].get(0).cloned()
+    });
+    assert_keeps_fields(&world, "incident/fields.json");
 }
 
 #[test]

@@ -149,7 +149,10 @@ fn a_commit_that_cannot_get_a_new_id_succeeds_if_the_event_that_has_overtaken_it
                 ("FAILED", true),
                 ("DEAD", true),
             ] {
-                let change = PUBLISH.replace("PUBLISHED", status);
+                let change = match status {
+                    "PUBLISHED" => PUBLISH.into(),
+                    _ => format!("update event_outbox set status = '{status}'"),
+                };
                 let said = conflict(&mut world, &slow, &(append("a", "k") + &change));
                 assert_eq!(said.is_some(), fails, "{status} in {table}: {said:?}");
             }
