@@ -137,13 +137,6 @@ begin
         if not pg_has_role(relay, purger, 'member') then
             execute format('grant %I to %I', purger, relay);
         end if;
-        if not pg_has_role(oncall, 'pg_read_all_stats', 'member') then
-            begin
-                execute format('grant pg_read_all_stats to %I', oncall);
-            exception when insufficient_privilege then
-                raise warning '% did not get pg_read_all_stats, so outboxd status shows it less about long transactions', oncall;
-            end;
-        end if;
 
         -- The application appends and cancels events.
         for name in

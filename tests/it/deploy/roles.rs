@@ -118,6 +118,8 @@ fn staging_needs_a_prefix_of_its_own_and_its_roles_cannot_reach_production() {
         }
         fails(&staging, runner, &[]);
         fails(&production, runner, &["prefix=staging_outbox"]);
+        // That role would show staging's people the payloads in production's statements.
+        assert!(holds(&staging, "not pg_has_role('staging_outbox_oncall', 'pg_read_all_stats', 'member')"));
 
         for (own, other, prefix) in
             [(&production, &staging, "outbox"), (&staging, &production, "staging_outbox")]
