@@ -1,5 +1,5 @@
--- This script creates the roles of an outbox, and grants each what its work needs. It also creates the table in which a replay
--- records its progress. Run it as a superuser or an administrator in the outbox's database, after `outboxd init`:
+-- This script creates the roles of an outbox, and grants each what its work needs.
+-- Run it as a superuser or an administrator in the outbox's database, after `outboxd init`:
 --
 --   psql URL -v table=event_outbox -f roles.sql
 --
@@ -188,22 +188,8 @@ begin
         end loop;
         replays := format('%I.%I', ours.nspname, name || '_replays');
         if to_regclass(replays) is null then
-            execute format($sql$
-                create table if not exists %s (
-                    vhost     text        not null,
-                    queue     text        not null,
-                    selection text        not null, -- a hash of what the replay was asked to send
-                    began_at  timestamptz not null,
-                    after_id  bigint,               -- done up to this row
-                    last_id   bigint      not null, -- ends with this row
-                    refused   bigint      not null,
-                    held_back bigint      not null,
-                    held_keys text[]      not null, -- the ordering keys of refused events
-                    primary key (vhost, queue, selection)
-                )
-            $sql$, replays);
-            execute format('alter table %s owner to %s', replays, ours.owner);
-            execute format('revoke all on %s from %s', replays, visitors);
+            raise warning 'the roles cannot replay events, because table %_replays does not exist', name
+                using hint = 'Run outboxd init, and then this script again.';
         end if;
 
         for attacher in attachers loop

@@ -17,7 +17,7 @@ pub fn url(role: &str, database: &Database) -> String {
     database.url_as(&rename(role, database))
 }
 
-/// Creates the replays' table and the roles.
+/// Creates the roles.
 pub fn create(world: &mut World, table: &str) {
     run(&world.database, table, &world.database.name);
 }

@@ -191,8 +191,7 @@ fn the_roles_script_covers_secrets_cancelling_and_the_audit_for_a_table_of_any_n
     world.client.query_one(stay_closed, &[]).unwrap();
     let left = r#"select string_agg(status || ' ' || payload, ', ' order by id) from app."Events""#;
     assert_eq!(world.client.query_one(left, &[]).unwrap().get::<_, &str>(0), "SKIPPED {}, PUBLISHED null");
-    let replays = r#"select from pg_class where oid = 'app."Events_replays"'::regclass
-        and relowner = 'owner'::regrole and not has_table_privilege('anon', oid, 'select')"#;
+    let replays = r#"select where has_table_privilege('outbox_oncall', 'app."Events_replays"', 'insert')"#;
     world.client.query_one(replays, &[]).unwrap();
 }
 
@@ -207,15 +206,6 @@ fn the_roles_script_works_in_a_consumers_own_database() {
     );
     world.sql("set role outbox_relay; select from event_inbox, event_inbox_purged");
     assert_eq!(run_script(&world.database.url, &["-v", "table=mistyped"]).code, Some(3));
-}
-
-#[test]
-fn the_roles_script_creates_the_same_table_as_a_replay() {
-    let words = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
-    let (_, columns) = include_str!("../../../sql/schema/0011_replays.sql").split_once("{replays}").unwrap();
-    assert!(
-        words(include_str!("../../../packaging/roles.sql")).contains(words(columns).trim_end_matches(';'))
-    );
 }
 
 /// People on call run `check` with the relay's configuration, and their role must not delete events.

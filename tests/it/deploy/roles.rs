@@ -226,6 +226,19 @@ fn an_administrator_is_a_member_of_the_owner_afterwards_only_if_it_was_before() 
     }
 }
 
+/// A table that only the primary has would stop a logical replication of all tables.
+#[test]
+fn without_the_replays_table_the_script_warns_and_creates_none() {
+    let server = server();
+    let app = database(&server, &[OUTBOX]);
+    sql(&app, "drop table if exists event_outbox_replays cascade");
+
+    let warning = succeeds(&app, "postgres", &[]);
+    assert!(warning.contains("event_outbox_replays") && warning.contains("outboxd init"), "{warning}");
+    assert!(holds(&app, "to_regclass('event_outbox_replays') is null"));
+    assert!(can(&app, "outbox_writer", APPEND));
+}
+
 /// From PostgreSQL 16 on, only the administrator who has created a role may grant it.
 #[test]
 fn a_second_administrator_can_run_the_script_again() {
