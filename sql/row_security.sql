@@ -16,7 +16,7 @@ with policy as (
         polpermissive,
         case
             when tree::text !~ '[{]VAR '
-                -- The policies of the roles' script read only the catalog.
+                -- The roles' script of 0.4 has written these policies, which read only the catalog.
                 or starts_with(polname, 'outboxd_roles_')
                 or (
                     tree::text !~ '[{](?!(VAR|CONST|BOOLEXPR|OPEXPR|FUNCEXPR|RELABELTYPE|COERCEVIAIO|SQLVALUEFUNCTION) )'

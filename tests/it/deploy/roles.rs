@@ -156,7 +156,22 @@ fn outboxes_of_one_database_share_their_roles_unless_one_has_a_prefix() {
 }
 
 #[test]
-fn a_consumers_database_is_told_its_outboxs_prefix_once() {
+fn a_copy_of_a_database_and_its_original_both_need_a_prefix() {
+    for tables in [OUTBOX, INBOX] {
+        let server = server();
+        let production = database(&server, &[tables]);
+        succeeds(&production, "postgres", &[]);
+        // The copy has the grants of the original. The script sees the same in the original as in the copy.
+        sql(&server.database(), &format!("create database staging template {}", production.name));
+
+        let error = fails(&production, "postgres", &[]);
+        assert!(error.contains("in database staging, so this database needs a prefix"), "{error}");
+        succeeds(&production, "postgres", &["prefix=outbox"]);
+    }
+}
+
+#[test]
+fn a_consumers_database_needs_its_outboxs_prefix() {
     for runner in RUNNERS {
         let server = server();
         let (app, billing) = (database(&server, &[OUTBOX]), database(&server, &[INBOX]));
@@ -165,15 +180,30 @@ fn a_consumers_database_is_told_its_outboxs_prefix_once() {
         assert!(fails(&billing, runner, &[]).contains("-v prefix=outbox"));
         assert!(!can(&billing, "outbox_consumer", RECORD));
         succeeds(&billing, runner, &["prefix=outbox"]);
-        // The script of 0.3 has left the same grants, so its users need no prefix either.
-        succeeds(&billing, runner, &[]);
+        fails(&billing, runner, &[]);
         succeeds(&app, runner, &[]);
         assert!(can(&billing, "outbox_consumer", RECORD));
+    }
+}
 
-        // The grants on the inbox do not let a new outbox share the roles.
-        assert_eq!(outboxd_on(&billing.url_as("app"), OUTBOX).code, Some(0));
-        fails(&billing, runner, &[]);
-        succeeds(&billing, runner, &["prefix=billing_outbox"]);
+#[test]
+fn two_services_that_consume_each_others_events_share_only_their_inboxes() {
+    let server = server();
+    let [shop, billing] = [(); 2].map(|()| database(&server, &[OUTBOX, INBOX]));
+    for line in manual::block(manual::section(PAGE, "Several databases on one server"), "sh").lines() {
+        let database = if line.starts_with("psql shop ") { &shop } else { &billing };
+        succeeds(database, "admin", &Vec::from_iter(line.split(' ').filter(|word| word.contains('='))));
+    }
+    assert!(fails(&billing, "admin", &["prefix=outbox"]).contains("-v table=event_inbox"));
+
+    for (own, other, prefix) in [(&shop, &billing, "outbox"), (&billing, &shop, "billing_outbox")] {
+        sql(other, &format!("{APPEND}; {RECORD}"));
+        assert!(can(other, &format!("{prefix}_consumer"), RECORD));
+        assert!(can(other, &format!("{prefix}_relay"), "select from event_inbox"));
+        for (role, statement) in [("relay", READ), ("oncall", READ), ("writer", APPEND)] {
+            assert!(!can(other, &format!("{prefix}_{role}"), statement), "{prefix}_{role}");
+        }
+        assert!(can(own, &format!("{prefix}_writer"), APPEND));
     }
 }
 
@@ -217,13 +247,47 @@ fn an_administrator_is_a_member_of_the_owner_afterwards_only_if_it_was_before() 
         app.connect().query(query, &[]).unwrap().iter().map(|row| row.get(0)).collect()
     };
 
-    for grant in ["", JOIN_OWNER] {
+    let mut grants = vec!["", JOIN_OWNER];
+    if holds(&app, "current_setting('server_version_num')::integer >= 160000") {
+        grants.push("set role admin; grant app to admin with inherit false");
+    }
+    for grant in grants {
         sql(&app, grant);
         let before = memberships();
         succeeds(&app, "admin", &[]);
         assert_eq!(memberships(), before);
         assert!(can(&app, "outbox_consumer", RECORD));
     }
+}
+
+#[test]
+fn an_administrator_finds_the_tables_in_a_schema_that_only_their_owner_may_use() {
+    let server = server();
+    let app = database(&server, &[]);
+    // The owner's search path begins with the schema of its own name.
+    sql(&app, "create schema authorization app");
+    for arguments in [OUTBOX, INBOX] {
+        assert_eq!(outboxd_on(&app.url_as("app"), arguments).code, Some(0));
+    }
+
+    assert!(fails(&app, "admin", &[]).contains("write its schema"));
+    assert_eq!(succeeds(&app, "admin", &["table=app.event_outbox"]), "");
+    assert!(can(&app, "outbox_writer", "select app.outbox_append('order.paid', '{}')"));
+    assert!(can(&app, "outbox_consumer", &RECORD.replace("event_inbox", "app.event_inbox")));
+    assert!(can(&app, "outbox_consumer", "insert into app.event_inbox_purged values (true, now())"));
+}
+
+#[test]
+fn the_script_does_not_pass_over_a_table_in_another_schema_silently() {
+    let server = server();
+    let app = database(&server, &[&["init", "--table", "outbox.event_outbox"], INBOX]);
+    assert!(fails(&app, "postgres", &[]).contains("cannot find table event_outbox"));
+
+    sql(&app, "create schema billing; alter table event_inbox set schema billing");
+    let warning = succeeds(&app, "postgres", &["table=outbox.event_outbox"]);
+    assert!(warning.contains("-v table=SCHEMA.event_inbox"), "{warning}");
+    succeeds(&app, "postgres", &["table=billing.event_inbox"]);
+    assert!(can(&app, "outbox_consumer", &RECORD.replace("event_inbox", "billing.event_inbox")));
 }
 
 /// A table that only the primary has would stop a logical replication of all tables.
@@ -257,8 +321,7 @@ fn a_second_administrator_can_run_the_script_again() {
 #[test]
 fn the_script_fails_and_changes_nothing_if_a_grant_has_no_effect() {
     for (obstacle, named) in [
-        ("alter table event_inbox owner to postgres", "cannot get the privileges of role postgres"),
-        ("alter table event_inbox_purged owner to postgres", "on event_inbox_purged to outbox_consumer"),
+        ("alter table event_inbox_purged owner to postgres", "cannot get the privileges of role postgres"),
         (
             "alter schema public owner to postgres; revoke usage on schema public from public;
             grant usage, create on schema public to app",
@@ -328,28 +391,39 @@ fn a_schema_that_everybody_may_use_can_have_another_owner() {
     assert!(can(&app, "outbox_writer", APPEND));
 }
 
+/// Runs the script, which must fail, and returns the policies that it prints.
+#[track_caller]
+fn printed_policies(database: &Database, runner: &str) -> String {
+    let error = fails(database, runner, &[]);
+    error.split_inclusive('\n').filter(|line| line.starts_with("create policy ")).collect()
+}
+
 #[test]
-fn each_role_gets_a_policy_on_a_table_with_row_security_and_no_policy_of_the_users() {
+fn under_row_security_the_script_writes_no_policy_and_prints_those_that_the_roles_need() {
     for runner in RUNNERS {
         let server = server();
         let app = database(&server, &[OUTBOX, INBOX]);
-        succeeds(&app, runner, &[]);
-        assert!(holds(&app, "not exists (select from pg_policy)"));
-
         for table in ["event_outbox", "event_outbox_replays", "event_inbox", "event_inbox_purged"] {
             sql(&app, &format!("alter table {table} enable row level security"));
         }
-        // `outboxd check` advises this policy.
-        sql(&app, "create policy outboxd on event_outbox to outbox_relay using (true)");
-        sql(&app, &format!("{APPEND}; {RECORD}; create role anon; grant select on event_outbox to anon"));
-        assert!(succeeds(&app, runner, &[]).contains("created policy"));
-        assert!(!succeeds(&app, runner, &[]).contains("policy"));
+        sql(&app, &format!("{APPEND}; {RECORD}"));
+
+        let policies = printed_policies(&app, runner);
+        assert!(holds(&app, "not exists (select from pg_policy)"));
+        assert!(policies.contains(documented_policies()), "{policies}");
+        sql(&app, &format!("set role app; {policies}"));
+        assert_eq!(succeeds(&app, runner, &[]), "");
 
         assert_outbox_works(&app, "outbox");
         assert!(can(&app, "outbox_writer", APPEND) && can(&app, "outbox_consumer", RECORD));
         assert!(can(&app, "outbox_consumer", "insert into event_inbox_purged values (true, now())"));
         assert!(can(&app, "outbox_relay", "select from event_inbox"));
-        assert!(!can(&app, "anon", READ));
+        assert!(!can(&app, "outbox_writer", "select outbox_cancel('unknown')"));
+
+        // Row security alone keeps such a role from the events, also if it is a writer.
+        sql(&app, "create role web in role outbox_writer; grant select, delete on event_outbox to web");
+        assert!(can(&app, "web", APPEND));
+        assert!(!can(&app, "web", READ) && !can(&app, "web", "delete from event_outbox"));
     }
 }
 
@@ -361,151 +435,77 @@ fn north_appends(database: &Database) -> [bool; 2] {
     })
 }
 
-fn admit_as_documented(database: &Database) {
-    sql(database, manual::block(manual::section(PAGE, "Row-level security"), "sql"));
+fn documented_policies() -> &'static str {
+    manual::block(manual::section(PAGE, "Row-level security"), "sql")
 }
 
 #[test]
-fn a_policy_for_tenants_replaces_the_scripts_and_the_relay_goes_on_meanwhile() {
-    for (runner, tenants) in [("postgres", "north"), ("admin", "north"), ("postgres", "public")] {
-        let server = server();
-        let app = database(&server, &[OUTBOX]);
-        sql(&app, &format!("{APPEND}; alter table event_outbox enable row level security"));
-        succeeds(&app, runner, &[]);
-        sql(&app, "create role north in role outbox_writer");
-        sql(
-            &app,
-            &format!(
-                "create policy own on event_outbox to {tenants} using (headers ->> 'tenant' = current_user)"
-            ),
-        );
-        assert_eq!(north_appends(&app), [true, false], "the policy must not wait for the script's next run");
-        assert_eq!(can(&app, "outbox_writer", APPEND), tenants == "north");
-
-        let error = fails(&app, runner, &[]);
-        let (_, roles) = error.split_once("do not admit").unwrap();
-        assert!(roles.contains("outbox_relay") && !roles.contains("outbox_writer"), "{error}");
-        assert_eq!(north_appends(&app), [true, false]);
-        assert_outbox_works(&app, "outbox");
-
-        admit_as_documented(&app);
-        succeeds(&app, runner, &[]);
-        assert!(holds(&app, "not exists (select from pg_policy where polname like 'outboxd%')"));
-        assert_eq!(north_appends(&app), [true, false]);
-        assert_outbox_works(&app, "outbox");
-    }
-}
-
-#[test]
-fn a_tenants_policy_for_reading_takes_effect_before_the_script_runs_again() {
+fn the_manuals_policy_keeps_tenants_apart() {
     let server = server();
     let app = database(&server, &[OUTBOX]);
     sql(&app, &format!("{APPEND}; alter table event_outbox enable row level security"));
-    succeeds(&app, "postgres", &[]);
-    sql(&app, "create role north in role outbox_writer; grant select on event_outbox to north");
-    assert!(can(&app, "north", READ));
-    sql(
-        &app,
-        "create policy outboxd_own on event_outbox for select to north using (event_type = current_user)",
-    );
-    assert!(!can(&app, "north", READ));
-    assert!(can(&app, "north", APPEND));
+    sql(&app, &printed_policies(&app, "admin"));
+    sql(&app, "create role north in role outbox_writer");
+    assert_eq!(north_appends(&app), [true, true]);
 
-    sql(
-        &app,
-        "select outbox_append('north', '{}'); grant update on event_outbox to north;
-         create policy changes on event_outbox for update to north using (event_type = current_user)",
-    );
-    assert!(can(&app, "north", "update event_outbox set payload = '[]'"));
-    assert!(!can(&app, "north", "update event_outbox set event_type = 'south'"));
-}
-
-#[test]
-fn the_scripts_policy_for_the_consumer_causes_no_warning_in_an_audit() {
-    let server = server();
-    let app = database(&server, &[OUTBOX, INBOX]);
-    sql(&app, &format!("{RECORD}; alter table event_inbox enable row level security"));
-    succeeds(&app, "postgres", &[]);
-    let inbox = app.url_as("outbox_consumer");
-    let audit = outboxd_on(
-        &app.url,
-        &["audit", "--consumer", "billing", "--type", "t", "--since", "1d", "--inbox-url", &inbox],
-    );
-    assert!(
-        audit.stdout.contains("0 missing") && !format!("{audit:?}").contains("row security"),
-        "{audit:?}"
-    );
-}
-
-#[test]
-fn a_restrictive_policy_on_the_deletes_or_updates_of_the_inbox_does_not_shut_the_relay_out() {
-    let server = server();
-    let app = database(&server, &[OUTBOX, INBOX]);
-    sql(&app, &format!("{RECORD}; alter table event_inbox enable row level security"));
-    sql(&app, "create policy keep on event_inbox as restrictive for delete using (false)");
-    sql(&app, "create policy freeze_rows on event_inbox as restrictive for update using (false)");
-    succeeds(&app, "postgres", &[]);
-    assert!(can(&app, "outbox_relay", "select from event_inbox"));
-}
-
-#[test]
-fn a_restrictive_policy_shuts_the_relay_out_only_if_it_applies_to_the_relay() {
-    let server = server();
-    let app = database(&server, &[OUTBOX]);
-    sql(
-        &app,
-        &format!(
-            "{APPEND}; create role north; alter table event_outbox enable row level security;
-            create policy own on event_outbox as restrictive using (headers ->> 'tenant' = current_user)"
-        ),
-    );
-    assert!(fails(&app, "postgres", &[]).contains("outbox_purger on event_outbox (let your restrictive"));
-
-    sql(&app, "alter policy own on event_outbox to north, outbox_purger");
-    assert!(fails(&app, "postgres", &[]).contains("outbox_relay on event_outbox (let your restrictive"));
-
-    sql(&app, "alter policy own on event_outbox to north; grant outbox_writer to north");
-    sql(&app, "create policy keep on event_outbox as restrictive for delete to outbox_relay using (false)");
-    assert!(fails(&app, "postgres", &[]).contains("outbox_relay on event_outbox (let your restrictive"));
-
-    sql(&app, "alter policy keep on event_outbox to outbox_oncall");
-    sql(&app, "create policy writes on event_outbox as restrictive with check (event_type <> '')");
-    succeeds(&app, "postgres", &[]);
+    sql(&app, manual::block(manual::section(PAGE, "Keep tenants apart"), "sql"));
+    succeeds(&app, "admin", &[]);
     assert_eq!(north_appends(&app), [true, false]);
     assert_outbox_works(&app, "outbox");
 }
 
 #[test]
-fn a_table_that_had_policies_before_the_roles_gets_none_and_the_script_names_who_is_shut_out() {
-    for runner in RUNNERS {
-        let server = server();
-        let app = database(&server, &[OUTBOX]);
-        sql(
-            &app,
-            &format!("{APPEND}; create role north; alter table event_outbox enable row level security"),
-        );
-        sql(&app, "create policy own on event_outbox to north using (headers ->> 'tenant' = current_user)");
-        let shut_out = || {
-            let error = fails(&app, runner, &[]);
-            ["relay", "oncall", "purger", "writer"].map(|role| error.contains(&format!("outbox_{role} on")))
-        };
+fn a_policy_for_a_member_or_for_public_serves_the_writer_but_no_role_that_works_on_all_events() {
+    let server = server();
+    let app = database(&server, &[OUTBOX]);
+    succeeds(&app, "postgres", &[]);
+    sql(
+        &app,
+        "alter table event_outbox enable row level security;
+        create role north in role outbox_writer, outbox_oncall;
+        create policy own on event_outbox using (true)",
+    );
 
-        assert_eq!(shut_out(), [true; 4]);
-        assert!(holds(&app, "count(*) = 1 from pg_policy"));
-        // A purger that can only read would delete nothing, without an error.
-        sql(
-            &app,
-            "grant outbox_writer to north; alter role outbox_relay bypassrls;
-            create policy reads on event_outbox for select to outbox_purger using (true);
-            create policy unused on event_outbox to outbox_oncall using (false)",
-        );
-        assert_eq!(shut_out(), [false, false, true, false]);
-
-        admit_as_documented(&app);
-        succeeds(&app, runner, &[]);
-        assert_eq!(north_appends(&app), [true, false]);
-        assert_outbox_works(&app, "outbox");
+    for (change, expected) in [
+        ("", [true, true, true, false]),
+        ("alter policy own on event_outbox to north", [true, true, true, false]),
+        // PostgreSQL counts a superuser as a member of every role.
+        ("alter policy own on event_outbox to postgres", [true, true, true, true]),
+        ("alter policy own on event_outbox to outbox_purger", [true, true, false, true]),
+        ("alter role outbox_relay bypassrls", [false, true, false, true]),
+    ] {
+        sql(&app, change);
+        let policies = printed_policies(&app, "postgres");
+        let printed = ["relay", "oncall", "purger", "writer"]
+            .map(|role| policies.contains(&format!("to outbox_{role} ")));
+        assert_eq!(printed, expected, "{change}: {policies}");
     }
+}
+
+#[test]
+fn the_script_fails_while_a_restrictive_policy_applies_to_a_role_that_works_on_all_events() {
+    let server = server();
+    let app = database(&server, &[OUTBOX]);
+    succeeds(&app, "postgres", &[]);
+    sql(&app, &format!("{APPEND}; alter table event_outbox enable row level security"));
+    sql(&app, documented_policies());
+    sql(&app, "create role north in role outbox_writer");
+    sql(&app, "create policy own on event_outbox as restrictive using (headers ->> 'tenant' = current_user)");
+
+    // The relay is a member of the purger.
+    for roles in ["public", "outbox_relay", "outbox_purger"] {
+        sql(&app, &format!("alter policy own on event_outbox to {roles}"));
+        let error = fails(&app, "postgres", &[]);
+        assert!(
+            error.contains("policy own on event_outbox, so that it does not apply to outbox_relay"),
+            "{error}"
+        );
+    }
+
+    sql(&app, "alter policy own on event_outbox to outbox_writer");
+    succeeds(&app, "postgres", &[]);
+    assert_eq!(north_appends(&app), [true, false]);
+    assert_outbox_works(&app, "outbox");
 }
 
 #[test]
