@@ -240,7 +240,7 @@ fn the_servers_log_names_the_person_and_the_row_of_a_retry_a_skip_and_a_purge() 
 
     for (command, statement) in [
         ("retry", "published_at = null"),
-        ("skip", "set status = 'SKIPPED'"),
+        ("skip", "else 'SKIPPED' end"),
         ("purge", r#"delete from "event_outbox""#),
     ] {
         let id = world.insert_with("order.paid", "{}", "status", "'DEAD'").to_string();
