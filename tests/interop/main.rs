@@ -5,7 +5,7 @@
 //! calls `retry` if `WORK_RETRIES` is `true`, and has a time limit if `WORK_TIMES_OUT` is.
 //!
 //! The module `stacks` runs the recipes of `docs/stacks.md`, and `first_stage` runs that of `docs/first-stage.md`.
-//! The module `rust` runs the program of `docs/rust.md`, and `whole_consumer` runs that of `docs/consumers.md`.
+//! The module `rust` runs the program of `docs/rust.md`, and `whole_consumer` runs those of `docs/consumers.md`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 #![allow(clippy::print_stderr, dead_code, unreachable_pub, unused_imports)]
