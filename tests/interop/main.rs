@@ -26,7 +26,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use harness::{Proc, Servers, rabbit, unique, wait_until};
+use harness::{Broker, Proc, Servers, rabbit, unique, wait_until};
 use world::{DEADLINE, World, temp_path};
 
 const PYTHON: &str = "target/interop/bin/python";
@@ -125,6 +125,12 @@ impl Recipe {
         (consumer, process.to_owned())
     }
 
+    /// Lets RabbitMQ close the consumer's connection. That closes the test's connection too, so this opens another.
+    fn close_connections(&mut self) {
+        rabbit().ctl(&["close_all_connections", "--vhost", &self.vhost, "maintenance"]);
+        self.world.broker = Broker::open(&self.world.amqp_url);
+    }
+
     /// Counts unacknowledged messages. It asks the channels, because a quorum queue reports its count seconds late.
     fn unacknowledged(&self) -> usize {
         let channels = rabbit().ctl(&["list_channels", "vhost", "messages_unacknowledged"]);
@@ -147,6 +153,12 @@ impl Recipe {
     }
 }
 
+#[track_caller]
+fn wait_for_runs(consumer: &Proc, count: usize) {
+    let runs = || consumer.output().0.matches(HANDLER_GOT).count();
+    wait_until(&format!("the handler has run {count} times"), DEADLINE, || (runs() >= count).then_some(()));
+}
+
 fn survives_a_crash(heading: &str, program: &str) {
     let recipe = Recipe::publish(heading);
     let (consumer, _) = recipe.consume(program, Work::LastsUntilKilled);
@@ -165,6 +177,49 @@ fn dead_letters_after_an_exception(heading: &str, program: &str, attempts: usize
     let (mut consumer, _) = recipe.consume(program, Work::Fails);
     recipe.assert_event_in(&recipes::dead_letter_queue(recipe.queue), attempts);
     assert!(consumer.is_running(), "{consumer}");
+}
+
+/// The page warns of this, because a single worker seems to promise an order.
+#[test]
+fn one_worker_of_nestjs_or_faststream_begins_the_next_message_while_its_handler_works() {
+    for (heading, program) in [("NestJS", "node"), ("FastStream", PYTHON)] {
+        let mut recipe = Recipe::publish(heading);
+        let (consumer, _) = recipe.consume(program, Work::LastsUntilKilled);
+        recipe.publish_more(1);
+        wait_for_runs(&consumer, 2);
+    }
+}
+
+/// A consumer that neither exits nor connects again would look well to its supervisor, and handle nothing.
+#[test]
+fn nestjs_and_faststream_get_the_event_again_after_a_closed_connection_and_go_on_after_a_deleted_queue() {
+    for (heading, program) in [("NestJS", "node"), ("FastStream", PYTHON)] {
+        let mut recipe = Recipe::publish(heading);
+        let (mut consumer, _) = recipe.consume(program, Work::LastsUntilKilled);
+        recipe.close_connections();
+        wait_for_runs(&consumer, 2);
+
+        // RabbitMQ 3.10 does not tell the consumer of the deletion if the queue is back within milliseconds.
+        recipe.world.broker.delete_queue(recipe.queue);
+        consumer.wait_for_line("cancelled", DEADLINE);
+        recipes::declare_recommended_queue(&recipe.world.broker, recipe.queue);
+        recipe.publish_more(1);
+        wait_for_runs(&consumer, 3);
+    }
+}
+
+#[test]
+fn celery_goes_on_after_a_closed_connection_and_exits_with_0_after_a_deleted_queue() {
+    let mut recipe = Recipe::publish("Celery");
+    let (worker, _) = recipe.consume(PYTHON, Work::Succeeds);
+    wait_until("the message is acknowledged", DEADLINE, || (recipe.unacknowledged() == 0).then_some(()));
+    recipe.close_connections();
+    recipe.publish_more(1);
+    wait_for_runs(&worker, 2);
+
+    recipe.world.broker.delete_queue(recipe.queue);
+    let output = worker.wait(DEADLINE);
+    assert!(output.code == Some(0) && output.stderr.contains("NOT_FOUND"), "{output:?}");
 }
 
 /// A consumer without a prefetch limit is handed every message, so none would count as ready.
