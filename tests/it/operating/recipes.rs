@@ -1,4 +1,5 @@
-//! Runs the manual's recipes for a dry run, a bulk append, a restore into staging and a removal, as they are printed.
+//! Runs the manual's recipes for a dry run, a bulk append, a retry of expired events, a restore into staging and a removal,
+//! as they are printed.
 
 use std::{fs, thread};
 
@@ -10,6 +11,8 @@ use crate::world::{DEADLINE, World, init, run_in_shell, temp_path};
 
 const EVENTS: &str = include_str!("../../../docs/events.md");
 const APPEND: &str = include_str!("../../../docs/append.md");
+const INCIDENT: &str = include_str!("../../../docs/incident.md");
+const SCHEDULING: &str = include_str!("../../../docs/scheduling.md");
 const RESTORE: &str = include_str!("../../../docs/restore.md");
 const UPGRADE: &str = include_str!("../../../docs/upgrade.md");
 
@@ -146,6 +149,25 @@ fn appending_many_events_beside_a_payment_ends_with_the_orders_new_state() {
     let states =
         "select payload::jsonb ->> 'status' from event_outbox where ordering_key = 'order-7' order by id";
     assert_eq!(texts(&mut world, states), ["paid", "paid"]);
+}
+
+/// The runbook's command once sent every expired event that the retention still kept.
+#[test]
+fn the_printed_retry_of_expired_events_sends_the_outages_event_and_none_from_three_weeks_ago() {
+    for page in [INCIDENT, SCHEDULING] {
+        let mut world = World::new();
+        let queue = world.queue();
+        // Both events were written long ago, because only the time of the expiry may count.
+        let columns = "status, created_at, expired_at, available_at";
+        for age in ["21 days", "30 minutes"] {
+            let expiry = format!("now() - interval '{age}'");
+            world.insert_with(&queue, age, columns, &format!("'EXPIRED', '2020-01-01', {expiry}, {expiry}"));
+        }
+
+        shell(code(page, "retry --status expired"), &[("DATABASE_URL", &world.database.url)]);
+        world.once(&[], 0);
+        assert_eq!(bodies(&world, &queue), ["30 minutes"]);
+    }
 }
 
 #[test]
