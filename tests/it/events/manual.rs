@@ -61,7 +61,7 @@ fn the_printed_route_wraps_the_payload_as_the_page_says() {
     assert_eq!(message.headers["version"], AmqpValue::LongLongInt(2));
 }
 
-const ORDERS: &str = "create table orders (id int, status text, reminder int)";
+const ORDERS: &str = "create table orders (id int, status text)";
 
 #[test]
 fn the_printed_reminder_can_be_cancelled_or_moved() {
@@ -69,7 +69,7 @@ fn the_printed_reminder_can_be_cancelled_or_moved() {
         let mut world = World::new();
         world.sql(ORDERS);
         world.sql(manual::blocks_under(EVENTS, "Send a reminder")[0]);
-        world.sql(manual::blocks_under(page, heading)[0]);
+        world.sql(&manual::blocks_under(page, heading).concat());
         assert_eq!((world.row(1).status.as_str(), world.count("WAITING")), ("SKIPPED", waiting));
     }
 }

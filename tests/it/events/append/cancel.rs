@@ -229,9 +229,13 @@ fn a_cancel_does_not_read_the_backlog_through_an_index_of_the_user() {
 #[test]
 fn the_manuals_move_of_a_reminder_does_not_deadlock_with_its_cancel() {
     let printed = |heading| manual::blocks_under(include_str!("../../../../docs/events.md"), heading)[0];
-    let moving = manual::blocks_under(include_str!("../../../../docs/scheduling.md"), "Move a reminder")[0];
+    let blocks = manual::blocks_under(include_str!("../../../../docs/scheduling.md"), "Move a reminder");
+    let [add_column, moving] = blocks[..] else {
+        panic!("the page must add the column, and then move the reminder")
+    };
     let mut world = World::new();
-    world.sql("create table orders as select 7 as id, 'created' as status, 1 as reminder");
+    world.sql("create table orders as select 7 as id, 'created' as status");
+    world.sql(add_column);
     world.sql(printed("Send a reminder"));
     let mut payment = world.database.connect();
 
