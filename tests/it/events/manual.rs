@@ -74,6 +74,23 @@ fn the_printed_reminder_can_be_cancelled_or_moved() {
     }
 }
 
+/// The reference says this of the two columns.
+#[test]
+fn a_skipped_or_cancelled_reminder_keeps_its_time_and_has_the_time_of_the_skip_in_last_retried_at() {
+    let mut world = World::new();
+    world.sql(manual::blocks_under(EVENTS, "Send a reminder")[0]);
+    world.sql(manual::blocks_under(EVENTS, "At a clock time")[0]);
+    world.sql(
+        "create table schedules as select id, available_at, clock_timestamp() as noted_at from event_outbox",
+    );
+    world.sql("select outbox_cancel('reminder-7-1')");
+    assert_eq!(world.outboxd(&["skip", "reminder-8-1"]).code, Some(0));
+
+    let kept = "select from event_outbox join schedules using (id, available_at)
+        where status = 'SKIPPED' and last_retried_at between noted_at and clock_timestamp()";
+    assert_eq!(world.client.query(kept, &[]).unwrap().len(), 2);
+}
+
 #[test]
 fn the_printed_query_for_a_test_shows_the_printed_event() {
     let mut world = World::new();
