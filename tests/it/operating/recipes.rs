@@ -171,6 +171,22 @@ fn the_printed_retry_of_expired_events_sends_the_outages_event_and_none_from_thr
 }
 
 #[test]
+fn the_staging_command_skips_stagings_events_beside_productions_configuration_file() {
+    let (mut production, mut staging) = (World::new(), World::new());
+    production.insert("order.paid", "{}");
+    staging.insert("order.paid", "{}");
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("outboxd.toml"), format!("database_url = '{}'", production.database.url))
+        .unwrap();
+    fs::write(folder.path().join("staging_url"), &staging.database.url).unwrap();
+
+    // The harness sets this variable, with which outboxd would not mind the file.
+    let line = format!(r#"unset OUTBOXD_CONFIG; cd "$FOLDER" && {}"#, code(RESTORE, "skip --all"));
+    shell(&line, &[("FOLDER", folder.path().to_str().unwrap())]);
+    assert_eq!([staging.count("SKIPPED"), production.count("WAITING")], [1, 1]);
+}
+
+#[test]
 fn the_staging_command_leaves_production_alone_if_its_file_is_missing_or_empty() {
     let mut production = World::new();
     production.insert("order.paid", "{}");
