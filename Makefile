@@ -89,7 +89,7 @@ DIESEL_CLI_VERSION = ~2.3
 NPM_INSTALL = CHECKPOINT_DISABLE=1 npm install --loglevel error --no-audit --no-fund --prefix
 
 # This installs packages of Python, Node.js, PHP, Ruby, Java, Go and Rust. CI does not run it.
-interop: ## run the recipes of docs/stacks.md, rust.md, consumers.md, frameworks.md and first-stage.md with the real tools, which it installs
+interop: ## run the recipes of docs/stacks.md, rust.md, consumers.md, frameworks.md, first-stage.md and RabbitMQ's plugins with the real tools, which it installs
 	@sh tests/prerequisites.sh interop
 	python3 -m venv target/interop
 	target/interop/bin/pip install --quiet --upgrade $(PYPI_PACKAGES)

@@ -6,6 +6,7 @@
 //!
 //! The module `stacks` runs the recipes of `docs/stacks.md`, and `first_stage` runs that of `docs/first-stage.md`.
 //! The module `rust` runs the program of `docs/rust.md`, and `whole_consumer` runs those of `docs/consumers.md`.
+//! The module `plugins` runs the shovel of `docs/incident.md`, and the parallel consumers of `docs/scaling.md`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 #![allow(clippy::print_stderr, dead_code, unreachable_pub, unused_imports)]
@@ -14,6 +15,7 @@ mod cargo;
 mod first_stage;
 #[path = "../it/harness/mod.rs"]
 mod harness;
+mod plugins;
 mod recipes;
 mod rust;
 mod rust_page;
