@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
+use std::ops::Bound;
 
 use super::{Audited, Missing};
 use crate::event::real_key;
+use crate::message::SHORT_STRING_MAX;
 
 /// The audit remembers at most this many keys with missing events, which take about 30 MB.
 const KEYS_MAX: usize = 1_000_000;
@@ -22,9 +24,12 @@ pub(crate) struct OvertakenKeys {
 }
 
 impl OvertakenKeys {
-    /// Returns true if the audit has named `key`, or has not named all keys.
+    /// Returns true if the audit has named `key`, or has not named all keys. A long key may have been cut off when it
+    /// was fetched, so it stands for each key that begins with it.
     pub(crate) fn may_include(&self, key: &str) -> bool {
-        !self.are_all_named() || self.named.contains(key)
+        let is_cut = key.len() > SHORT_STRING_MAX;
+        let next = self.named.range::<str, _>((Bound::Included(key), Bound::Unbounded)).next();
+        !self.are_all_named() || next.is_some_and(|named| named == key || (is_cut && named.starts_with(key)))
     }
 
     pub(crate) fn are_all_named(&self) -> bool {

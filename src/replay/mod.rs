@@ -92,7 +92,8 @@ pub struct Replayed {
     pub erased: u64,
     /// The row ids of the first ten erased events.
     pub erased_rows: Vec<i64>,
-    /// The number of events that this run did not send, because of [`Replay::leave_overtaken`].
+    /// The number of events that were not sent because of [`Replay::leave_overtaken`], also by an interrupted run that
+    /// this run resumes.
     pub overtaken: u64,
     /// The number of events that this run has left out, because their route sends them straight to another queue. That
     /// is no failure. Such an event is sent if the replay names it, its type, or the pattern of its route.

@@ -198,6 +198,7 @@ impl ReplayRun<'_> {
     fn all(&mut self, objection: Option<Stopped>) -> Result<bool> {
         let span = self.checkpoint.span;
         let mut expected = 0;
+        let mut overtaken_before = 0;
         let at_start = self.seen_counts;
         // The search for a list of rows finds all that are not gone, unless a filter leaves out more.
         let is_plain_list = self.replay.rows.is_some() && self.replay.filter.is_empty();
@@ -209,7 +210,10 @@ impl ReplayRun<'_> {
             while let Some(rows) = cursor.next(&mut self.store.outbox)? {
                 expected += rows.len() as u64;
                 let (skipped, rows) = rows.split_at(rows.partition_point(|row| Some(*row) <= span.after));
-                self.replayed.skipped += skipped.len() as u64;
+                let overtaken = self.count_overtaken(skipped)?;
+                overtaken_before += overtaken;
+                self.replayed.overtaken += overtaken;
+                self.replayed.skipped += skipped.len() as u64 - overtaken;
                 // A queue that is not empty stops the replay only if there are events to send.
                 if objection.is_some() && !rows.is_empty() {
                     self.replayed.stopped = objection;
@@ -223,7 +227,7 @@ impl ReplayRun<'_> {
         if is_plain_list {
             expected = self.replay.rows.iter().flat_map(Rows::iter).count() as u64 - self.replayed.postponed;
         }
-        self.replayed.gone = expected.saturating_sub(self.replayed.skipped + self.fetched);
+        self.replayed.gone = expected.saturating_sub(self.replayed.skipped + overtaken_before + self.fetched);
 
         if self.replayed.dropped > 0 {
             self.pause_until(Instant::now() + STREAM_LAG)?;
@@ -236,6 +240,17 @@ impl ReplayRun<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Counts the rows before the checkpoint that the interrupted run has left because of their keys.
+    fn count_overtaken(&mut self, rows: &[i64]) -> Result<u64> {
+        let overtaken = &self.replay.overtaken;
+        if overtaken.count == 0 {
+            return Ok(0);
+        }
+        let events = listed(&mut self.store.outbox, rows)?;
+        let keys = events.iter().filter_map(|event| real_key(event.ordering_key.as_ref()));
+        Ok(keys.filter(|key| overtaken.may_include(key)).count().min(rows.len()) as u64)
     }
 
     /// Returns whether the broker rejected every message of a new replay, so that its checkpoint can be deleted. A lost

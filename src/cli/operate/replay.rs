@@ -26,6 +26,7 @@ use crate::diagnosis::peers;
 use crate::error::{Error, Kind};
 use crate::outbox::Outbox;
 use crate::replay::{self, Replay, Replayed, Stopped};
+use ids::OvertakenEvents;
 
 /// The table does not record how an event was sent, so a replay cannot tell whether the relay has routes.
 const NO_ROUTES: &str = "this replay has no routes, so it sends each payload as it is stored; if the \
@@ -113,11 +114,11 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let names = std::mem::take(&mut replay.filter.events);
     let path = filter::one::<PathBuf>(matches, "ids");
+    let overtaken_events =
+        if matches.get_flag("allow-overtaken") { OvertakenEvents::Send } else { OvertakenEvents::Leave };
     let ids::FoundRows { rows, not_found, undecided, overtaken, .. } =
-        ids::find(&mut outbox, &names, path.as_deref())?;
-    if !matches.get_flag("allow-overtaken") {
-        replay.overtaken = overtaken;
-    }
+        ids::find(&mut outbox, &names, path.as_deref(), overtaken_events)?;
+    replay.overtaken = overtaken;
     replay.rows = (path.is_some() || !names.is_empty()).then_some(rows);
     let replayed = send(outbox, &replay)?;
 
@@ -273,10 +274,7 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64, undecided: u64)
     let Replayed { skipped, unaccounted, .. } = *replayed;
     let left = [
         (not_found, "not in the outbox, or not PUBLISHED"),
-        (
-            undecided,
-            "the audit could not decide whether they are missing; run it with the flags that it asks for",
-        ),
+        (undecided, "the audit could not decide whether they are missing; its messages say what to do"),
         (skipped - unaccounted, "already covered by the interrupted replay"),
         (
             unaccounted,
@@ -318,8 +316,8 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64, undecided: u64)
 fn overtaken_lines(count: u64, keys: &OvertakenKeys) -> [Line; 2] {
     let has = if keys.are_all_named() { "has" } else { "may have" };
     let why = format!(
-        "the consumer {has} handled a later event of the same ordering key, and could end on an old state; if it \
-         does a job for each event, add --allow-overtaken; otherwise see docs/audit.md"
+        "within their ordering keys, the consumer {has} handled a later event than a missing one, so it could end on \
+         an old state; if it does a job for each event, add --allow-overtaken; otherwise see docs/audit.md"
     );
     let named = format!("the overtaken keys are {}", report::overtaken_keys(keys));
     [report::left(events(count)).text(why), Line::new(named)]

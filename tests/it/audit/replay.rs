@@ -190,6 +190,28 @@ fn a_replay_of_an_audit_leaves_the_events_of_overtaken_keys_unless_it_may_send_t
 }
 
 #[test]
+fn a_replay_leaves_the_events_of_a_long_overtaken_key() {
+    let mut shop = with_overtaken_key();
+    shop.set("ordering_key = rpad(ordering_key, 1000, 'x')");
+    shop.json(75, &pipe(), json!({ "sent": 2, "overtaken": 1 }));
+}
+
+#[test]
+fn a_resumed_replay_reports_or_sends_the_overtaken_events_that_the_interrupted_one_has_left() {
+    for (flags, code, expected) in [
+        ("", 75, json!({ "resumed": true, "sent": 1, "skipped": 1, "overtaken": 1, "not_found": 0 })),
+        ("--allow-overtaken --allow-nonempty", 0, json!({ "resumed": false, "sent": 3 })),
+    ] {
+        let mut shop = with_overtaken_key();
+        // The checkpoint outlasts the run, and is then set back as if the run had died after `e3`.
+        shop.sql("create rule stay as on delete to event_outbox_replays do instead nothing");
+        shop.run(75, &pipe());
+        shop.sql("drop rule stay on event_outbox_replays; update event_outbox_replays set after_id = 3");
+        shop.json(code, &format!("{} {flags}", pipe()), expected);
+    }
+}
+
+#[test]
 fn a_replay_leaves_every_event_with_a_key_if_the_audit_has_not_named_all_overtaken_keys() {
     let shop = with_overtaken_key();
     let line = format!(r#"{AUDIT} --json | sed 's/"overtaken":1/"overtaken":2/' | {REPLAY} --ids -"#);
