@@ -59,17 +59,20 @@ end
 {outer};
 
 -- part: replays_create
--- Runs {statement}, which is a text for format(), with the name of the replays' table in the outbox's schema. The outbox's
--- owner gets the table, so that it can grant the privileges on it. This is PL/pgSQL for the statement `close`.
+-- Runs {statement}, which is a text for format(), with the name of the replays' table, if the outbox's schema lacks it. The
+-- search path may lead to that of another outbox. The outbox's owner gets the table, so that it can grant the privileges on it.
+-- This is PL/pgSQL for the statement `close`.
 declare
     outbox record;
 begin
 for outbox in
     select relnamespace::regnamespace as schema, relowner::regrole as owner,
         format('%s.%I', relnamespace::regnamespace, {replays_name}) as replays
-    from pg_class
-    where oid = to_regclass({table_name}) and is_new
+    from pg_class as found
+    where oid = to_regclass({table_name})
+        and not exists (select from pg_class where relname = {replays_name} and relnamespace = found.relnamespace)
 loop
+    is_new := true;
     execute format($sql$
 {statement}$sql$, outbox.replays);
     if {may_give_to_owner outbox} then

@@ -69,11 +69,12 @@ exists (
 to_regclass({table_name}) is null
 
 -- name: close
--- Runs {statement}. If {is_new} was true before, then takes from PUBLIC and the visitors' roles what default privileges
--- have given them on the table, its partitions and its sequence. A later run leaves the owner's grants alone.
+-- Runs {statement}. If {is_new} was true before, or the statement has set `is_new`, then takes from PUBLIC and the visitors'
+-- roles what default privileges have given them on the table, its partitions and its sequence.
+-- A later run leaves the owner's grants alone.
 do $do$
 declare
-    is_new constant boolean := {is_new};
+    is_new boolean := {is_new};
     granted record;
 begin
 {statement}

@@ -138,7 +138,7 @@ order by attnum
 -- always one row. Reads the catalog only.
 -- $table text: the table's quoted name
 -- $schema text: the schema in the table's name, or null
--- $replays text: the quoted name of the table for the checkpoints of replays
+-- $replays text: the name of the table for the checkpoints of replays, without its schema
 select
     coalesce(nspname::text, $schema, current_schema()::text) as schema,
     case
@@ -168,7 +168,9 @@ select
             where indrelid = relation and indisunique and attname = 'id'
         ) as has_lost_key,
     {lacks_guard pg_class} as lacks_guard,
-    relation is not null and to_regclass($replays) is null as lacks_replays,
+    relation is not null and not exists (
+        select from pg_class as replays where replays.relname = $replays::name and replays.relnamespace = pg_class.relnamespace
+    ) as lacks_replays,
     {revoke_triggers true} as revoke_triggers,
     {revoke_own_triggers} as revoke_own_triggers
 from to_regclass($table) as relation

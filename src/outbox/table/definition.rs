@@ -308,7 +308,7 @@ pub(super) struct Relation {
     pub(super) has_lost_key: bool,
     /// This is true if a plain DROP TABLE would succeed, although the table is not the application's own.
     pub(super) lacks_guard: bool,
-    /// This is true if the table exists, and the one for the checkpoints of its replays does not.
+    /// This is true if the table exists, and its schema lacks the one for the checkpoints of replays.
     pub(super) lacks_replays: bool,
     /// The statement that takes TRIGGER and REFERENCES from the roles other than the owner, if any has them.
     pub(super) revoke_triggers: Option<String>,
@@ -324,7 +324,7 @@ impl Relation {
             values![
                 table = quoted_table(table),
                 schema = &table.schema,
-                replays = sql::quoted_replays(table)
+                replays = sql::replays_table(table).name
             ],
         )?;
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };

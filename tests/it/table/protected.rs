@@ -138,6 +138,21 @@ fn the_replays_table_gets_the_schema_and_the_owner_of_the_outbox_and_is_closed_t
     }
 }
 
+/// Two outboxes that shared the replays' table would resume each other's replays.
+#[test]
+fn a_tenants_outbox_gets_a_replays_table_of_its_own_although_the_search_path_leads_to_another() {
+    for create in [COMMAND, PRINTED] {
+        let mut world = World::new();
+        let path = "set search_path = tenant, public";
+        world.sql(&format!("create schema tenant; {path}; alter database {} {path}", world.database.name));
+        PRINTED(&mut world, &[]);
+        world.sql("drop table tenant.event_outbox_replays");
+        assert!(complaints(&world).contains("a replay needs the table"));
+        create(&mut world, &[]);
+        world.sql("table tenant.event_outbox_replays");
+    }
+}
+
 #[test]
 fn the_migrations_of_an_application_can_still_drop_its_own_table() {
     for complete in [COMMAND, PRINTED] {
