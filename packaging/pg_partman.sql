@@ -5,8 +5,8 @@
 -- repeating this until it returns 0:
 --     select partman.partition_data_time('outbox_history.event_outbox_published');
 --
--- Then run both of these statements, now and every day. The second keeps the payloads of the new partitions out of pg_stats,
--- where a secret would outlast its erasing.
+-- Then run both of these statements now and every day, each as a command of its own. The second keeps the payloads of the
+-- new partitions out of pg_stats, where a secret would outlast its erasing.
 --     call partman.run_maintenance_proc();
 --     alter table outbox_history.event_outbox_published alter payload set statistics 0;
 -- If that job stops, new events go to the default partition, and the relay goes on. Move those out in the same way.

@@ -140,10 +140,15 @@ exists (
     where attrelid = any({partition_tree {column}}) and attname = 'payload'
 )
 
+-- part: owns_tree
+-- True if this role may alter the table with the oid {column}, and each of its partitions.
+(select bool_and(pg_has_role(relowner, 'usage')) from pg_class where oid = any({partition_tree {column}}))
+
 -- name: has_statistics
--- Returns whether `no_statistics` has anything to do. Reads the catalog only.
+-- Returns whether `no_statistics` has anything to do, whether this role may run it, and whether row security hides the table's
+-- samples from this role. Reads the catalog only.
 -- $table text: the table's quoted name
-select {samples_payloads outbox} as samples_payloads
+select {samples_payloads outbox} as samples_payloads, {owns_tree outbox} as may_alter, row_security_active(outbox) as are_samples_hidden
 from (select to_regclass($table)::oid) as given (outbox)
 
 -- name: no_new_samples
@@ -160,7 +165,12 @@ do $do$
 declare
     outbox constant oid := to_regclass({table_name});
 begin
-if {samples_payloads outbox} then
+if not ({samples_payloads outbox}) then
+    return;
+elsif not {owns_tree outbox} then
+    raise warning using message = concat('outboxd: pg_stats keeps payloads of table ', outbox::regclass, ', because a partition has another owner'),
+        hint = 'Run outboxd init as a superuser, or give each partition to the owner of the table.';
+else
     execute (
         select string_agg(statement, '; ' order by step)
         from pg_attribute

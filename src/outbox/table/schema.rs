@@ -315,7 +315,7 @@ impl Init<'_, '_> {
 
         let pid =
             self.retry_on_lock_timeout(|client| client.row(sql::init::WAIT_LONG, values![])?.try_get("pid"))?;
-        let _logging = wait::log_blockers(database.clone(), pid);
+        let logging = wait::log_blockers(database.clone(), pid);
         self.retry_on_lock_timeout(|client| client.batch_execute(&ddl::named(ddl::VALIDATION, table)))?;
         if !relation.has_autovacuum {
             // Every new partition lacks the autovacuum parameters. Setting them is optional, so that an application
@@ -326,10 +326,14 @@ impl Init<'_, '_> {
         for index in indexes {
             is_changed |= self.retry_on_lock_timeout(|client| build_index(client, relation, index))?;
         }
+        drop(logging);
+
         // This step waits for every reader, such as a dump, which an application's start must not do needlessly.
+        let mut stopped = Stopped::NothingToDo;
         if self.caller == Caller::Command || !definition.is_complete() {
-            is_changed |= self.stop_statistics(relation)?;
+            stopped = self.retry_on_lock_timeout(|client| statistics::stop(client, &relation.table))?;
         }
+        is_changed |= stopped == Stopped::Completely;
         if self.caller == Caller::Command {
             // This check comes late, because its remedy needs the advanced sequence, and its query needs the indexes.
             self.refuse_repeated_ids(definition, relation)?;
@@ -340,37 +344,32 @@ impl Init<'_, '_> {
         } else {
             self.log_what_is_left(definition, relation, database);
         }
+        self.report_samples(stopped)?;
         Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
     }
 
-    /// Takes the payloads out of `pg_stats`, and returns true if that has changed the table. Samples that cannot be
-    /// deleted now are an error only if they may hold a secret.
-    fn stop_statistics(&mut self, relation: &Relation) -> Result<bool> {
-        let stopped =
-            self.retry_on_lock_timeout(|client| match statistics::stop(client, &relation.table) {
-                Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                    Ok(Stopped::NothingToDo)
-                }
-                stopped => stopped,
-            })?;
-        if stopped != Stopped::WithOldSamples {
-            return Ok(stopped == Stopped::Completely);
-        }
+    /// Warns of samples of the payloads that are left in `pg_stats`, or fails if they may hold a secret.
+    fn report_samples(&mut self, stopped: Stopped) -> Result<()> {
+        let (kind, cause, how) = match stopped {
+            Stopped::NothingToDo | Stopped::Completely => return Ok(()),
+            Stopped::TooBusy => {
+                (Kind::Unavailable(Server::Database), "it is too busy to be locked", "in a quiet moment")
+            }
+            Stopped::NotPermitted => {
+                (Kind::Denied(Server::Database), "this role does not own it or a partition", "as a superuser")
+            }
+        };
+        let what = format!("pg_stats may keep payloads of table {}, because {cause}", self.table);
+        let remedy =
+            Remedy::step(format!("all else is done, so run this again {how}:"), self.command("init"));
 
-        let table = self.table;
-        let what =
-            format!("table {table} is too busy to be locked, so pg_stats keeps samples of its payloads");
-        let remedy = Remedy::step(
-            "all else is done; to delete them, run this in a quiet moment:",
-            self.command("init"),
-        );
         // The definition is read again, because `init` may just have built the index of secret events.
-        if TableDefinition::read(self.connection, table)?.capabilities().secret_index == SecretIndex::Used {
-            let what = format!("{what}, which may be secret");
-            return Err(Error::new(Kind::Unavailable(Server::Database), what).with_remedy(remedy));
+        let definition = TableDefinition::read(self.connection, self.table)?;
+        if definition.capabilities().secret_index == SecretIndex::Used {
+            return Err(Error::new(kind, format!("{what}, and some are secret")).with_remedy(remedy));
         }
         Finding::warning("table", what, remedy).log();
-        Ok(true)
+        Ok(())
     }
 
     fn refuse_repeated_ids(&mut self, definition: &TableDefinition, relation: &Relation) -> Result<()> {

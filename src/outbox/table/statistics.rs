@@ -20,8 +20,10 @@ const ABOUT: &str = "\
 pub(super) enum Stopped {
     NothingToDo,
     Completely,
-    /// The table gets no new samples, but was too busy for deleting the old ones.
-    WithOldSamples,
+    /// The table was too busy for deleting the old samples.
+    TooBusy,
+    /// The role does not own the table, or one of its partitions.
+    NotPermitted,
 }
 
 /// Returns the SQL that stops the statistics of the table's payloads, and deletes their samples.
@@ -32,21 +34,28 @@ pub(super) fn stop_sql(table: &TableName) -> String {
 /// Stops the statistics of the table's payloads, and deletes their samples if the table can be locked.
 pub(super) fn stop(client: &mut Client, table: &TableName) -> QueryResult<Stopped> {
     let question = with_parts(sql::protect::HAS_STATISTICS);
-    if !client.value::<bool>(&question, values![table = quoted_table(table)])? {
+    let before = client.row(&question, values![table = quoted_table(table)])?;
+    if !before.try_get("samples_payloads")? {
         return Ok(Stopped::NothingToDo);
+    }
+    if !before.try_get("may_alter")? {
+        return Ok(Stopped::NotPermitted);
+    }
+
+    // If pg_stats hides its rows, only the statistics target shows that samples may be left, so it must stay as it is.
+    if !before.try_get("are_samples_hidden")? {
+        client.batch_execute(&ddl::named(sql::protect::NO_NEW_SAMPLES, table))?;
+        let after = client.row(&question, values![table = quoted_table(table)])?;
+        if !after.try_get("samples_payloads")? {
+            return Ok(Stopped::Completely);
+        }
     }
 
     if try_once(client, table)? {
         return Ok(Stopped::Completely);
     }
     wait::for_holders(client, table, Instant::now())?;
-    if try_once(client, table)? {
-        return Ok(Stopped::Completely);
-    }
-
-    client.batch_execute(&ddl::named(sql::protect::NO_NEW_SAMPLES, table))?;
-    let has_samples = client.value(&question, values![table = quoted_table(table)])?;
-    Ok(if has_samples { Stopped::WithOldSamples } else { Stopped::Completely })
+    Ok(if try_once(client, table)? { Stopped::Completely } else { Stopped::TooBusy })
 }
 
 /// Returns false if other transactions have kept the table locked.

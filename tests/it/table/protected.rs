@@ -338,19 +338,24 @@ fn init_takes_the_payloads_of_a_new_or_used_table_out_of_the_statistics_and_keep
     }
 }
 
+fn with_later_partition() -> World {
+    let mut world = empty();
+    world.sql(layout());
+    init(&world, 0);
+    world.sql(
+        "create table outbox_history.event_outbox_today partition of outbox_history.event_outbox_published
+         for values from ('yesterday') to (maxvalue)",
+    );
+    world
+}
+
 #[test]
 fn a_later_partition_keeps_no_payloads_after_the_statement_of_the_manual_or_the_next_init() {
     let page = include_str!("../../../docs/partitions.md");
     let switch_off = manual::blocks_under(page, "3. Create and drop the daily partitions")[0];
     assert_eq!(include_str!("../../../packaging/pg_partman.sql").matches(switch_off.trim()).count(), 2);
     for run_init in [None, Some(COMMAND), Some(PRINTED)] {
-        let mut world = empty();
-        world.sql(layout());
-        init(&world, 0);
-        world.sql(
-            "create table outbox_history.event_outbox_today partition of outbox_history.event_outbox_published
-             for values from ('yesterday') to (maxvalue)",
-        );
+        let mut world = with_later_partition();
         if run_init.is_none() {
             world.sql(switch_off);
         }
@@ -363,6 +368,35 @@ fn a_later_partition_keeps_no_payloads_after_the_statement_of_the_manual_or_the_
         world.sql("analyze event_outbox");
         assert!(!has_samples(&mut world));
     }
+}
+
+#[test]
+fn init_does_not_wait_for_a_reader_to_stop_the_statistics_of_a_partition_without_samples() {
+    let mut world = with_later_partition();
+    let mut dump = world.database.connect();
+    dump.batch_execute("begin; lock event_outbox in access share mode").unwrap();
+    assert!(!init(&world, 0).contains("waits for"));
+    write_tokens(&mut world);
+    world.sql("update event_outbox set status = 'PUBLISHED', published_at = now(); analyze event_outbox");
+    assert!(!has_samples(&mut world));
+}
+
+#[test]
+fn init_says_so_if_a_partition_of_another_owner_collects_payloads() {
+    let mut world = with_later_partition();
+    let owner = world.create_role("select");
+    world.sql(&format!(
+        "alter table event_outbox owner to {0}; grant usage on schema outbox_history to {0}",
+        owner.name
+    ));
+    let output = outboxd_on(&owner.url, &["init"]);
+    assert!(output.code == Some(0) && output.stderr.contains("pg_stats may keep payloads"), "{output:?}");
+
+    world.sql(r#"select outbox_append('t', '{}', headers => '{"x-outboxd-secret": true}')"#);
+    let output = outboxd_on(&owner.url, &["init"]);
+    assert!(output.code == Some(77) && output.stderr.contains("as a superuser"), "{output:?}");
+    init(&world, 0);
+    assert_eq!(outboxd_on(&owner.url, &["init"]).code, Some(0));
 }
 
 #[test]
