@@ -32,6 +32,7 @@ use postgres::error::SqlState;
 use postgres::{Client, Transaction};
 
 use crate::config::{Database, Settings, TableName};
+use crate::error::finding::Finding;
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result};
 use crate::message::SHORT_STRING_MAX;
@@ -104,7 +105,9 @@ pub(crate) fn init(database: &Database) -> Result<()> {
     match run("keeping migrations from dropping the inbox", guards_sql()) {
         Err(error) if matches!(error.kind(), Kind::Denied(_)) => {
             let init = ShellCommand::new("outboxd init --inbox");
-            log::warn!("{}", error.with_remedy(Remedy::step("as the inbox's owner, run:", init)));
+            let text =
+                "nothing keeps a generated migration from dropping the inbox, which this role does not own";
+            Finding::warning("table", text, Remedy::step("as the inbox's owner, run:", init)).log();
             Ok(())
         }
         guarded => guarded,
