@@ -64,6 +64,7 @@ declare
     -- PostgreSQL only warns of a grant or a revoke on another owner's object. So those are tested, and noted here if they have failed.
     failed text[];
     missing_policies text[] := '{}';
+    may_have_tenants boolean;
     with_inherit constant text := case when current_setting('server_version_num')::integer >= 160000 then 'with inherit true' end;
     leave_owners text := '';
     memberships bigint;
@@ -93,7 +94,8 @@ begin
         end if;
     end if;
 
-    schemas := ours.nspname || schemas;
+    -- Consumers find their inbox by the search path, so that comes before the outbox's schema.
+    schemas := case when outbox is null then ours.nspname || schemas else schemas || ours.nspname end;
     select pg_class.oid, (select oid from pg_class where relname = 'event_inbox_purged' and relnamespace = pg_namespace.oid)
     into inbox, inbox_purged
     from pg_class
@@ -278,13 +280,19 @@ begin
                 or need.role in (writer, consumer) and (named = 0 or not rolsuper and pg_has_role(named, need.role, 'usage'))
             )
         ) then
+            -- A policy for another role may be one for tenants, which an open policy for the tenants' role would undo.
+            may_have_tenants := need.role in (writer, consumer) and exists (
+                select
+                from pg_policy, unnest(polroles) as named
+                where polrelid = need.relation and polpermissive and pg_get_userbyid(named) <> all(everybody)
+            );
             missing_policies := missing_policies || format(
                 case
-                    when need.role = writer then 'create policy %1$I on %2$s for insert to %1$I with check (true);'
-                    when need.privileges = 'select' then 'create policy %1$I on %2$s for select to %1$I using (true);'
-                    else 'create policy %1$I on %2$s to %1$I using (true);'
+                    when need.role = writer then 'create policy %1$I on %2$s for insert to %1$I with check (%3$s);'
+                    when need.privileges = 'select' then 'create policy %1$I on %2$s for select to %1$I using (%3$s);'
+                    else 'create policy %1$I on %2$s to %1$I using (%3$s);'
                 end,
-                need.role, need.relation
+                need.role, need.relation, (not may_have_tenants)::text
             );
         end if;
         -- The other roles work on all events, and a restrictive policy can hide some whatever else admits them.
@@ -321,7 +329,7 @@ begin
                 || current_setting('outboxd.roles_policies'),
             hint = 'An insert with RETURNING needs a policy for select too. '
                 'The condition true admits every member of the role, so such an open policy must go before one for tenants can work. '
-                'Write false instead if you do not use the role, or if its members have policies of their own.';
+                'The condition false leaves that to your other policies, so write true if the role''s members have none.';
     end if;
 end
 $policies$;

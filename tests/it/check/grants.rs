@@ -26,7 +26,8 @@ pub fn grant_as_documented(world: &mut World) {
 
 /// Takes from the relay's role the privileges that the manual calls optional.
 fn revoke_as_documented(world: &mut World) {
-    PAGE.split('`').filter(|code| code.starts_with("revoke ")).for_each(|statement| world.sql(statement));
+    let is_revoke = |code: &&str| code.starts_with("revoke ") && code.ends_with("from outbox_relay");
+    PAGE.split('`').filter(is_revoke).for_each(|statement| world.sql(statement));
 }
 
 /// Runs a statement that must fail, and returns its SQLSTATE.

@@ -424,6 +424,17 @@ fn under_row_security_the_script_writes_no_policy_and_prints_those_that_the_role
         sql(&app, "create role web in role outbox_writer; grant select, delete on event_outbox to web");
         assert!(can(&app, "web", APPEND));
         assert!(!can(&app, "web", READ) && !can(&app, "web", "delete from event_outbox"));
+
+        // An application that publishes events itself marks them with its documented grant.
+        sql(&app, manual::block(include_str!("../../../docs/first-stage.md"), "sql"));
+        let mark =
+            "update event_outbox set status = 'PUBLISHED', published_at = now() where status = 'WAITING'";
+        let is_marked = "exists (select from event_outbox where status = 'PUBLISHED')";
+        sql(&app, &format!("delete from event_outbox; {APPEND}; set role outbox_writer; {mark}"));
+        assert!(!holds(&app, is_marked));
+        sql(&app, manual::blocks_under(PAGE, "Row-level security")[1]);
+        sql(&app, &format!("set role outbox_writer; {mark}"));
+        assert!(holds(&app, is_marked));
     }
 }
 
@@ -437,6 +448,22 @@ fn north_appends(database: &Database) -> [bool; 2] {
 
 fn documented_policies() -> &'static str {
     manual::block(manual::section(PAGE, "Row-level security"), "sql")
+}
+
+#[test]
+fn the_printed_policies_do_not_undo_a_policy_for_a_group_of_tenants() {
+    let server = server();
+    let shop = database(&server, &[&["init"]]);
+    succeeds(&shop, "postgres", &[]);
+    sql(
+        &shop,
+        "create role tenants; create role north in role tenants, outbox_writer;
+        alter table event_outbox enable row level security;
+        create policy own on event_outbox to tenants using (headers ->> 'tenant' = current_user)",
+    );
+    sql(&shop, &printed_policies(&shop, "postgres"));
+    succeeds(&shop, "postgres", &[]);
+    assert_eq!(north_appends(&shop), [true, false]);
 }
 
 #[test]
