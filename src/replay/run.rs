@@ -131,7 +131,7 @@ fn open(config: &Settings, order: NodeOrder) -> Result<Session> {
 
 /// Validates the queue name and the rate, and returns the name under which this replay stores its checkpoint.
 fn selection(replay: &Replay) -> Result<String> {
-    let Replay { queue, filter, rows, rate, .. } = replay;
+    let Replay { queue, filter, rows, rate, overtaken, .. } = replay;
     // Line breaks are rejected because RabbitMQ strips them when it looks up a queue, but not when it routes a message.
     if queue.is_empty() || queue.len() > SHORT_STRING_MAX || queue.contains(['\0', '\r', '\n']) {
         let what = format!(
@@ -142,10 +142,15 @@ fn selection(replay: &Replay) -> Result<String> {
     if rate.is_some_and(|rate| !(0.001..).contains(&rate)) {
         return Err(Error::new(Kind::Invalid, "the rate must be at least 0.001 events a second"));
     }
-    let selection = match rows {
+    let mut selection = match rows {
         Some(rows) => rows.selection(filter),
         None => filter.selection([]),
     };
+    // A checkpoint moves past the events that are left, so only a replay that leaves the same keys may resume it.
+    if overtaken.count > 0 {
+        let keys = overtaken.named.iter().flat_map(|key| key.bytes().chain([0]));
+        selection += &format!(" leaving {} {}", overtaken.count, Filter::default().selection(keys));
+    }
     Ok(if replay.no_deadline { selection + " no-deadline" } else { selection })
 }
 

@@ -26,7 +26,6 @@ use crate::diagnosis::peers;
 use crate::error::{Error, Kind};
 use crate::outbox::Outbox;
 use crate::replay::{self, Replay, Replayed, Stopped};
-use ids::OvertakenEvents;
 
 /// The table does not record how an event was sent, so a replay cannot tell whether the relay has routes.
 const NO_ROUTES: &str = "this replay has no routes, so it sends each payload as it is stored; if the \
@@ -114,11 +113,11 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let names = std::mem::take(&mut replay.filter.events);
     let path = filter::one::<PathBuf>(matches, "ids");
-    let overtaken_events =
-        if matches.get_flag("allow-overtaken") { OvertakenEvents::Send } else { OvertakenEvents::Leave };
     let ids::FoundRows { rows, not_found, undecided, overtaken, .. } =
-        ids::find(&mut outbox, &names, path.as_deref(), overtaken_events)?;
-    replay.overtaken = overtaken;
+        ids::find(&mut outbox, &names, path.as_deref())?;
+    if !matches.get_flag("allow-overtaken") {
+        replay.overtaken = overtaken;
+    }
     replay.rows = (path.is_some() || !names.is_empty()).then_some(rows);
     let replayed = send(outbox, &replay)?;
 

@@ -198,15 +198,18 @@ fn a_replay_leaves_the_events_of_a_long_overtaken_key() {
 
 #[test]
 fn a_resumed_replay_reports_or_sends_the_overtaken_events_that_the_interrupted_one_has_left() {
-    for (flags, code, expected) in [
-        ("", 75, json!({ "resumed": true, "sent": 1, "skipped": 1, "overtaken": 1, "not_found": 0 })),
-        ("--allow-overtaken --allow-nonempty", 0, json!({ "resumed": false, "sent": 3 })),
+    let later_lost = "delete from event_inbox where event_id = 'e4'";
+    for (change, flags, code, expected) in [
+        (later_lost, "--allow-nonempty", 0, json!({ "resumed": false, "sent": 4 })),
+        ("", "", 75, json!({ "resumed": true, "sent": 1, "skipped": 1, "overtaken": 1, "not_found": 0 })),
+        ("", "--allow-overtaken --allow-nonempty", 0, json!({ "resumed": false, "sent": 3 })),
     ] {
         let mut shop = with_overtaken_key();
         // The checkpoint outlasts the run, and is then set back as if the run had died after `e3`.
         shop.sql("create rule stay as on delete to event_outbox_replays do instead nothing");
         shop.run(75, &pipe());
         shop.sql("drop rule stay on event_outbox_replays; update event_outbox_replays set after_id = 3");
+        shop.sql(change);
         shop.json(code, &format!("{} {flags}", pipe()), expected);
     }
 }

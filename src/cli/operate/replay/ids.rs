@@ -31,23 +31,15 @@ pub(super) struct FoundRows {
     pub(super) not_found: u64,
     /// The number of events that may be missing, and that the audit has left out of the input.
     pub(super) undecided: u64,
-    /// The keys that such an audit has found overtaken, if their events are to be left.
+    /// The keys that such an audit has found overtaken.
     pub(super) overtaken: OvertakenKeys,
     is_from_file: bool,
-}
-
-/// What a replay does with the events of the keys that an audit has found overtaken.
-#[derive(Clone, Copy)]
-pub(super) enum OvertakenEvents {
-    Leave,
-    Send,
 }
 
 pub(super) fn find(
     outbox: &mut Outbox,
     names: &[Reference],
     path: Option<&Path>,
-    overtaken_events: OvertakenEvents,
 ) -> Result<FoundRows, Error> {
     let mut batch: Vec<_> =
         names.iter().map(|name| InputEvent { name: name.to_string(), row: None }).collect();
@@ -71,16 +63,9 @@ pub(super) fn find(
     };
     found.add(outbox, batch)?;
     found.undecided = undecided;
-    let suffix = match overtaken_events {
-        OvertakenEvents::Leave => {
-            found.overtaken = overtaken;
-            ""
-        }
-        // This replay must not resume one whose checkpoint has moved past such events.
-        OvertakenEvents::Send => " allow-overtaken",
-    };
+    found.overtaken = overtaken;
     if let Some(selection) = selection {
-        found.rows = found.rows.named(selection + suffix);
+        found.rows = found.rows.named(selection);
     }
     Ok(found)
 }
