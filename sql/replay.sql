@@ -38,11 +38,19 @@ select
     pg_advisory_xact_lock(hashtextextended(concat_ws(' ', 'outboxd replay', to_regclass($table)::oid, $vhost, $queue), 0))
 
 -- name: table
--- Returns whether this role may read and write checkpoints, or null if the checkpoint table is missing.
+-- Returns whether this role may read and write checkpoints, or null if the checkpoint table is missing. It also counts as
+-- missing if the search path leads to the checkpoint table of another schema's outbox.
 -- Locks: none.
 -- $table text: the quoted name of the checkpoint table
+-- $outbox text: the outbox's quoted name
 select bool_and(has_table_privilege(to_regclass($table), privilege)) as is_usable
 from unnest(array['select', 'insert', 'update', 'delete']) as privilege
+where not exists (
+    select
+    from pg_class as own
+    join pg_class as other on other.relname = own.relname and other.oid <> own.oid
+    where own.oid = to_regclass($outbox) and other.relnamespace = (select relnamespace from pg_class where oid = to_regclass($table))
+)
 
 -- name: read
 -- Returns the checkpoint of a replay that was interrupted.

@@ -87,7 +87,8 @@ impl CheckpointStore {
         let table = quoted_replays(self.outbox.table());
         let denied = Error::new(Kind::Denied(Server::Database), format!("{WHAT} is not permitted"))
             .with_remedy(format!("the role needs the privileges select, insert, update, delete on {table}"));
-        match Query::new(WHAT, sql::replay::TABLE, values![table]).row(&mut self.outbox)?.get("is_usable")? {
+        let names = values![table, outbox = quoted_table(self.outbox.table())];
+        match Query::new(WHAT, sql::replay::TABLE, names).row(&mut self.outbox)?.get("is_usable")? {
             Some(true) => {}
             Some(false) => return Err(denied),
             None => {

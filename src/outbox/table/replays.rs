@@ -23,7 +23,7 @@ pub(crate) fn create(table: &TableName) -> String {
 
 /// Returns the warning that the outbox `table` lacks the replays' table.
 pub(crate) fn missing(table: &TableName) -> Finding {
-    let text = format!("a replay needs the table {}, which does not exist", replays_table(table));
+    let text = format!("a replay needs the table {}, which the outbox's schema lacks", replays_table(table));
     let remedy = Remedy::step("as the outbox's owner, run:", init_command(table))
         .then("if you use the roles' script, run it again afterwards");
     Finding::warning("table", text, remedy)

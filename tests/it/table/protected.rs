@@ -148,6 +148,8 @@ fn a_tenants_outbox_gets_a_replays_table_of_its_own_although_the_search_path_lea
         PRINTED(&mut world, &[]);
         world.sql("drop table tenant.event_outbox_replays");
         assert!(complaints(&world).contains("a replay needs the table"));
+        let replay = world.outboxd(&["replay", "--to", &world.queue()]);
+        assert!(replay.code == Some(78) && replay.stderr.contains("outboxd init"), "{replay:?}");
         create(&mut world, &[]);
         world.sql("table tenant.event_outbox_replays");
     }
