@@ -2,11 +2,14 @@
 -- It is written for pg_partman 5. Run it before the history grows, because it copies the default partition under a lock.
 --
 -- Afterwards, events older than four days are in the default partition, which is never dropped. Move them out by
--- repeating this until it returns 0:
---     select partman.partition_data_time('outbox_history.event_outbox_published');
+-- repeating this transaction until its first statement returns 0. The second keeps the payloads of the new partitions out of
+-- pg_stats, where a secret would outlast its erasing.
+--     begin;
+--     select partman.partition_data_time('outbox_history.event_outbox_published', p_analyze => false);
+--     alter table outbox_history.event_outbox_published alter payload set statistics 0;
+--     commit;
 --
--- Then run both of these statements now and every day, each as a command of its own. The second keeps the payloads of the
--- new partitions out of pg_stats, where a secret would outlast its erasing.
+-- Then run both of these statements every day, each as a command of its own:
 --     call partman.run_maintenance_proc();
 --     alter table outbox_history.event_outbox_published alter payload set statistics 0;
 -- If that job stops, new events go to the default partition, and the relay goes on. Move those out in the same way.

@@ -326,12 +326,18 @@ impl Init<'_, '_> {
         for index in indexes {
             is_changed |= self.retry_on_lock_timeout(|client| build_index(client, relation, index))?;
         }
-        drop(logging);
 
-        // This step waits for every reader, such as a dump, which an application's start must not do needlessly.
+        // Deleting samples waits for every reader, such as a dump, which an application's start must not do needlessly.
         let mut stopped = Stopped::NothingToDo;
         if self.caller == Caller::Command || !definition.is_complete() {
-            stopped = self.retry_on_lock_timeout(|client| statistics::stop(client, &relation.table))?;
+            stopped =
+                self.retry_on_lock_timeout(|client| statistics::stop_sampling(client, &relation.table))?;
+        }
+        // That log says that nobody is blocked, which no longer holds.
+        drop(logging);
+        if stopped == Stopped::WithOldSamples {
+            stopped =
+                self.retry_on_lock_timeout(|client| statistics::delete_samples(client, &relation.table))?;
         }
         is_changed |= stopped == Stopped::Completely;
         if self.caller == Caller::Command {
@@ -352,7 +358,7 @@ impl Init<'_, '_> {
     fn report_samples(&mut self, stopped: Stopped) -> Result<()> {
         let (kind, cause, how) = match stopped {
             Stopped::NothingToDo | Stopped::Completely => return Ok(()),
-            Stopped::TooBusy => {
+            Stopped::WithOldSamples => {
                 (Kind::Unavailable(Server::Database), "it is too busy to be locked", "in a quiet moment")
             }
             Stopped::NotPermitted => {

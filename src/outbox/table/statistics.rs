@@ -15,13 +15,13 @@ const ABOUT: &str = "\
 -- This block keeps payloads out of pg_stats, where a secret would outlast its erasing. It rewrites no row.
 ";
 
-/// What [`stop`] has done.
+/// How far the statistics have been stopped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stopped {
     NothingToDo,
     Completely,
-    /// The table was too busy for deleting the old samples.
-    TooBusy,
+    /// Old samples are left, which only a lock on the table can delete.
+    WithOldSamples,
     /// The role does not own the table, or one of its partitions.
     NotPermitted,
 }
@@ -31,8 +31,8 @@ pub(super) fn stop_sql(table: &TableName) -> String {
     ddl::named(&format!("{ABOUT}{}\n", with_parts(sql::protect::NO_STATISTICS)), table)
 }
 
-/// Stops the statistics of the table's payloads, and deletes their samples if the table can be locked.
-pub(super) fn stop(client: &mut Client, table: &TableName) -> QueryResult<Stopped> {
+/// Keeps further payloads out of the statistics. This blocks no reader or writer, but may wait for a vacuum.
+pub(super) fn stop_sampling(client: &mut Client, table: &TableName) -> QueryResult<Stopped> {
     let question = with_parts(sql::protect::HAS_STATISTICS);
     let before = client.row(&question, values![table = quoted_table(table)])?;
     if !before.try_get("samples_payloads")? {
@@ -43,19 +43,22 @@ pub(super) fn stop(client: &mut Client, table: &TableName) -> QueryResult<Stoppe
     }
 
     // If pg_stats hides its rows, only the statistics target shows that samples may be left, so it must stay as it is.
-    if !before.try_get("are_samples_hidden")? {
-        client.batch_execute(&ddl::named(sql::protect::NO_NEW_SAMPLES, table))?;
-        let after = client.row(&question, values![table = quoted_table(table)])?;
-        if !after.try_get("samples_payloads")? {
-            return Ok(Stopped::Completely);
-        }
+    if before.try_get("are_samples_hidden")? {
+        return Ok(Stopped::WithOldSamples);
     }
 
+    client.batch_execute(&ddl::named(sql::protect::NO_NEW_SAMPLES, table))?;
+    let after = client.row(&question, values![table = quoted_table(table)])?;
+    Ok(if after.try_get("samples_payloads")? { Stopped::WithOldSamples } else { Stopped::Completely })
+}
+
+/// Deletes the old samples, if the table can be locked.
+pub(super) fn delete_samples(client: &mut Client, table: &TableName) -> QueryResult<Stopped> {
     if try_once(client, table)? {
         return Ok(Stopped::Completely);
     }
     wait::for_holders(client, table, Instant::now())?;
-    Ok(if try_once(client, table)? { Stopped::Completely } else { Stopped::TooBusy })
+    Ok(if try_once(client, table)? { Stopped::Completely } else { Stopped::WithOldSamples })
 }
 
 /// Returns false if other transactions have kept the table locked.

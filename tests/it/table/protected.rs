@@ -355,7 +355,7 @@ fn with_later_partition() -> World {
 fn a_later_partition_keeps_no_payloads_after_the_statement_of_the_manual_or_the_next_init() {
     let page = include_str!("../../../docs/partitions.md");
     let switch_off = manual::blocks_under(page, "3. Create and drop the daily partitions")[0];
-    assert_eq!(include_str!("../../../packaging/pg_partman.sql").matches(switch_off.trim()).count(), 2);
+    assert_eq!(include_str!("../../../packaging/pg_partman.sql").matches(switch_off.trim()).count(), 3);
     for run_init in [None, Some(COMMAND), Some(PRINTED)] {
         let mut world = with_later_partition();
         if run_init.is_none() {
