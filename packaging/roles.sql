@@ -269,22 +269,23 @@ begin
         continue when not need.needs_policy;
 
         -- Under row security, a role needs a policy too. Policies add up, so one of this script's could undo the user's. It therefore
-        -- writes none, and reads only whom they name. Tenants use the writer and the consumer as members, with policies of their own.
+        -- writes none, and reads no condition. Tenants use the writer and the consumer as members, with policies of their own.
         if not exists (
             select
             from pg_policy
             cross join unnest(polroles) as named
             left join pg_roles on pg_roles.oid = named
-            where polrelid = need.relation and polpermissive and (
+            where polrelid = need.relation and polpermissive and (need.role not in (writer, consumer) or polcmd in ('*', 'a')) and (
                 rolname = need.role
                 or need.role in (writer, consumer) and (named = 0 or not rolsuper and pg_has_role(named, need.role, 'usage'))
             )
         ) then
-            -- A policy for another role may be one for tenants, which an open policy for the tenants' role would undo.
+            -- A policy for another role's inserts may be one for tenants, which an open policy for the tenants' role would undo.
             may_have_tenants := need.role in (writer, consumer) and exists (
                 select
                 from pg_policy, unnest(polroles) as named
-                where polrelid = need.relation and polpermissive and pg_get_userbyid(named) <> all(everybody)
+                where polrelid = need.relation and polpermissive and polcmd in ('*', 'a')
+                    and pg_get_userbyid(named) <> all(everybody)
             );
             missing_policies := missing_policies || format(
                 case

@@ -407,9 +407,14 @@ fn under_row_security_the_script_writes_no_policy_and_prints_those_that_the_role
             sql(&app, &format!("alter table {table} enable row level security"));
         }
         sql(&app, &format!("{APPEND}; {RECORD}"));
+        sql(&app, "create policy reports on event_outbox for select to pg_monitor using (true)");
+        sql(&app, "create policy nothing on event_outbox for select using (false)");
 
         let policies = printed_policies(&app, runner);
-        assert!(holds(&app, "not exists (select from pg_policy)"));
+        assert!(holds(
+            &app,
+            "not exists (select from pg_policy where polname not in ('reports', 'nothing'))"
+        ));
         assert!(policies.contains(documented_policies()), "{policies}");
         sql(&app, &format!("set role app; {policies}"));
         assert_eq!(succeeds(&app, runner, &[]), "");
