@@ -129,7 +129,7 @@ select
     coalesce(row_security_active(inbox), false) as has_row_security
 from to_regclass('event_inbox') as inbox
 
--- name: receipts
+-- name: records
 -- Lists the first consumers by name, each with the time at which it has handled an event, or null. Each row also has the
 -- inbox's cutoff, which {cutoff} yields.
 -- Index: primary key, with two look-ups for each consumer, however many rows it has. Locks: none.
@@ -151,5 +151,5 @@ where name is not null
 order by number
 
 -- name: cutoff
--- Yields the time up to which the inbox was purged, for `receipts`. Locks: none.
+-- Yields the time up to which the inbox was purged, for `records`. Locks: none.
 select max(received_before) from event_inbox_purged

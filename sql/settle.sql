@@ -122,14 +122,14 @@ returning coalesce(split_part(outbox.last_error collate "C", ':', 1) = split_par
 -- Returns whether the database's encoding can store every character.
 select getdatabaseencoding() in ('UTF8', 'SQL_ASCII')
 
--- name: probe
--- Runs the write probe, which tests whether events can be marked. It marks a locked row as PUBLISHED, or deletes it if
+-- name: test_update
+-- Tests whether events can be marked. It marks a locked row as PUBLISHED, or deletes it if
 -- the retention is 0s. It then checks the deferred constraints, and rolls back.
 -- Returns the row as `kept` if a trigger or a policy has silently left it unfinished.
 -- Index: the partial index on the ids of unfinished rows. Locks: none remain afterwards.
 -- $ids int8[]: the id of the row
 --
--- Updating a locked row inside a savepoint uses up a multixact id, so the relay does not run a probe for every claim.
+-- Updating a locked row inside a savepoint uses up a multixact id, so the relay does not run this for every claim.
 savepoint part;
 set local statement_timeout = '1s';
 {statement};
@@ -139,9 +139,9 @@ rollback to savepoint part;
 release savepoint part
 
 -- name: sample
--- Picks and locks the rows on which the statement `probe` tests whether the table accepts updates: the oldest and the
+-- Picks and locks the rows on which the statement `test_update` tests whether the table accepts updates: the oldest and the
 -- newest unfinished rows, and some rows of the claim. The claim's rows are chosen at random. Otherwise a few rows that
--- the table always rejects could fail every probe, and the relay would send none of the other events.
+-- the table always rejects could fail every test, and the relay would send none of the other events.
 -- Index: the partial index on the ids of unfinished rows. Locks: as in `claim::lock_wanted`, until the rollback.
 -- $ids int8[]: the rows of the claim
 with outboxd_oldest as (

@@ -1,10 +1,10 @@
 //! The audit compares the PUBLISHED events with a consumer's inbox, page by page. It never writes to either table.
-//! `receipts.rs` asks the other way round, for one event and all consumers.
+//! `records.rs` asks the other way round, for one event and all consumers.
 
 mod evidence;
 mod overtaken;
 mod reader;
-mod receipts;
+mod records;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -28,7 +28,7 @@ use overtaken::Gaps;
 use reader::{InboxReader, report_hidden};
 
 pub(crate) use overtaken::OvertakenKeys;
-pub(crate) use receipts::{Receipts, receipts};
+pub(crate) use records::{Records, records};
 
 const WHAT: &str = "auditing events";
 

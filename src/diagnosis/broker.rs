@@ -67,12 +67,12 @@ pub(super) fn check(
 
     let mut session = survey.session;
     findings.push(version(&session.broker()));
-    // The exchanges and queues are looked up before the probe is published, because during an alarm the broker stops
-    // answering a connection that has published.
+    // The exchanges and queues are looked up before the test message is published, because during an alarm the broker
+    // stops answering a connection that has published.
     findings.extend(queues::findings(&mut session, settings));
     match targets(&mut session, &settings.routing, routes) {
         Ok(seen) => {
-            let refusal = session.refusal_of_probe();
+            let refusal = session.refusal_of_test_message();
             let seen = if refusal.is_ok() { with_write_denials(&mut session, seen) } else { seen };
             findings.push(match refusal {
                 Ok(None) => Finding::ok("alarms", "none: the broker takes messages"),
@@ -146,8 +146,9 @@ fn relays(inspector: &mut Inspector, connected_to: &ConnectedNode) -> Finding {
     }
 }
 
-/// Returns the finding that the broker's alarms are unknown, because the user may not publish the probe to the default
-/// exchange. The remedy is not a command, because `rabbitmqctl` can only replace permissions, and we cannot read them.
+/// Returns the finding that the broker's alarms are unknown, because the user may not publish the test message to the
+/// default exchange. The remedy is not a command, because `rabbitmqctl` can only replace permissions, and we cannot
+/// read them.
 fn default_exchange_denied(uses_default: bool) -> Finding {
     let text = "not known: the test for alarms needs the default exchange, but the user has no permission \
         to publish to that exchange";

@@ -60,13 +60,13 @@ pub(super) fn check(
     findings.extend(unread_outboxes(settings, inspector).unwrap_or_default());
     findings.extend(or_unchecked(item::INDEXES, schema_findings(inspector)));
 
-    // The write probe is skipped after one of these errors, because it would fail for the same reason.
+    // The test update is skipped after one of these errors, because it would fail for the same reason.
     let prevents_writes = |finding: &Finding| {
         finding.is_error() && [item::WRITABLE, item::GRANTS, item::REPLICA_IDENTITY].contains(&finding.item)
     };
-    let probed = if findings.iter().any(prevents_writes) { Ok(()) } else { inspector.probe() };
+    let tested = if findings.iter().any(prevents_writes) { Ok(()) } else { inspector.test_update() };
     let mut onlookers = or_unchecked("settle", settle(inspector, settings.deletes_confirmed()));
-    if let Err(error) = &probed {
+    if let Err(error) = &tested {
         findings.push(Finding::of("settle", error));
         onlookers.retain(|finding| finding.state != State::Ok);
     }

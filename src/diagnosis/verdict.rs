@@ -12,8 +12,9 @@ use crate::error::{Error, Result, Server};
 use crate::outbox::Outbox;
 use crate::publisher::{CLOSE_MAX, ConnectedNode, Session, State};
 
-/// The broker gets this many probes before it counts as not answering, because one slow confirm shows no failure.
-const PROBES_MAX: usize = 5;
+/// The broker gets this many test messages before it counts as not answering, because one slow confirm shows no
+/// failure.
+const TEST_MESSAGES_MAX: usize = 5;
 
 /// One line of `outboxd alerts`.
 pub(crate) struct Alert {
@@ -68,10 +69,10 @@ fn check_broker(
     let mut session = Session::with(settings)?;
     *seen_queues = queues::read(&mut session, settings);
 
-    let mut answer = session.probe();
-    for _ in 1..PROBES_MAX {
+    let mut answer = session.alarms();
+    for _ in 1..TEST_MESSAGES_MAX {
         if answer.is_err() && matches!(session.state(), State::Open) {
-            answer = session.probe();
+            answer = session.alarms();
         }
     }
     let state = ServerState::from(session.state());

@@ -38,7 +38,7 @@ pub(crate) fn parse_headers(json: &str) -> Result<Map<String, Value>, String> {
     }
     let headers = headers::parse(&stored)?;
     map_strings(&headers.clone().into(), &|text| sample(text, &PLACEHOLDERS, |_| ""))?;
-    let message = Message { headers, ..Message::probe() };
+    let message = Message { headers, ..Message::test_message() };
     check_frame(&message, FRAME_MAX).map_err(Outcome::into_text)?;
     Ok(message.headers)
 }

@@ -113,17 +113,17 @@ impl Message {
         Ok(message)
     }
 
-    /// Returns a probe message, which is meant to reach no queue. The relay needs it because the broker reports its
+    /// Returns a test message, which is meant to reach no queue. The relay needs it because the broker reports its
     /// alarms only to a connection that has published.
-    pub(crate) fn probe() -> Self {
-        const PROBE_KEY: &str = "outboxd.probe";
+    pub(crate) fn test_message() -> Self {
+        const TEST_KEY: &str = "outboxd.probe";
         Self {
             exchange: String::new(),
-            routing_key: PROBE_KEY.into(),
+            routing_key: TEST_KEY.into(),
             mandatory: false,
             content_type: route::CONTENT_TYPE.into(),
-            message_id: PROBE_KEY.into(),
-            event_type: PROBE_KEY.into(),
+            message_id: TEST_KEY.into(),
+            event_type: TEST_KEY.into(),
             timestamp: None,
             expiration_ms: None,
             headers: Map::new(),

@@ -274,7 +274,7 @@ fn the_reason_and_the_cause_of_a_refusal_can_be_read_back_from_its_text() {
     let bad_header = [("CC".into(), 1.into())].into_iter().collect();
     let too_many = [("list".into(), vec![0; VALUES_MAX].into())].into_iter().collect();
     let large_body = envelope::body("[{payload}]", &row, b"1", 2).unwrap_err();
-    let large_frame = headers::check_frame(&Message::probe(), 9).unwrap_err();
+    let large_frame = headers::check_frame(&Message::test_message(), 9).unwrap_err();
     assert_eq!(last_error::cause(&large_body.clone().into_text()), "payload_max is 2");
     assert_eq!(last_error::cause(&large_frame.clone().into_text()), "frame_max is 9");
     for outcome in [

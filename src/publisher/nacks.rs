@@ -183,7 +183,7 @@ mod tests {
     use crate::publisher::JobId;
 
     fn job(queue: &str) -> Job {
-        Job::new(JobId { claim: 1, row: 1 }, Message { routing_key: queue.into(), ..Message::probe() })
+        Job::new(JobId { claim: 1, row: 1 }, Message { routing_key: queue.into(), ..Message::test_message() })
     }
 
     /// Lets the broker nack a job on worker 1, and again after its resend on worker 2. Returns the resulting state and

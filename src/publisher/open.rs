@@ -145,7 +145,7 @@ impl Session {
             pool,
             running_workers: 0,
             last_worker: 0,
-            last_probe: 0,
+            last_test_message: 0,
             nacks: Nacks::default(),
             window: Window::new(config),
             shared: Arc::new(WorkerShared::new(update_sender, config.window)),

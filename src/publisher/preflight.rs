@@ -217,7 +217,7 @@ impl Session {
     /// the connection if it is not. The broker truncates long error texts, which can hide a backend failure. So this
     /// publishes a test message with short names, whose error text would arrive whole.
     pub(super) fn auth_backend_works(&mut self) -> bool {
-        let answer = self.client.publish_probe();
+        let answer = self.client.publish_test_message();
         self.lookup_result(answer).is_ok()
     }
 

@@ -105,7 +105,7 @@ mod tests {
     /// Publishes a message that differs by `change`, and then the message that the broker returns. Says for both
     /// whether they count as returned.
     fn marks(change: fn(&mut Message)) -> Vec<bool> {
-        let message = Message { mandatory: true, ..Message::probe() };
+        let message = Message { mandatory: true, ..Message::test_message() };
         let mut other = message.clone();
         change(&mut other);
         let mut ledger = Ledger::default();

@@ -47,7 +47,7 @@ pub(crate) struct Session {
     /// The number given to the most recently started worker. Workers are numbered from 1.
     pub(super) last_worker: u64,
     /// The number of messages that were published only to see the broker's answer.
-    pub(super) last_probe: i64,
+    pub(super) last_test_message: i64,
     pub(super) shared: Arc<WorkerShared>,
     /// The sending end of the job queue, which all ordinary workers share. Dropping this sender makes the workers
     /// exit.

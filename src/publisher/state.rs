@@ -16,9 +16,9 @@ use super::amiquip::AlarmNotification::{self, Blocked, Unblocked};
 use super::amiquip::convert;
 use super::{CLOSE_MAX, Job, JobId, JobResult, LookupResult, Session};
 
-/// How long to wait for the confirm of the test message that [`Session::probe`] publishes. If the broker has a memory
+/// How long to wait for the confirm of the test message that [`Session::alarms`] publishes. If the broker has a memory
 /// or disk alarm, it reports that within milliseconds of the publish.
-const PROBE_MAX: Duration = Duration::from_secs(2);
+const TEST_MESSAGE_MAX: Duration = Duration::from_secs(2);
 
 /// The last known state of the connection to the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,12 +43,12 @@ impl State {
     }
 }
 
-/// The result of [`Session::probe`] when the broker did not report an alarm.
+/// The result of [`Session::alarms`] when the broker did not report an alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Alarms {
-    /// The broker confirmed or nacked the probe message, so no alarm is active.
+    /// The broker confirmed or nacked the test message, so no alarm is active.
     None,
-    /// The broker did not accept the probe message, for example for lack of a permission, so an alarm cannot be ruled
+    /// The broker did not accept the test message, for example for lack of a permission, so an alarm cannot be ruled
     /// out.
     NotKnown,
 }
@@ -89,19 +89,19 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the broker blocks publishers, does not answer in time, or the connection is lost.
-    pub(crate) fn probe(&mut self) -> Result<Alarms> {
-        Ok(if self.refusal_of_probe()?.is_some() { Alarms::NotKnown } else { Alarms::None })
+    pub(crate) fn alarms(&mut self) -> Result<Alarms> {
+        Ok(if self.refusal_of_test_message()?.is_some() { Alarms::NotKnown } else { Alarms::None })
     }
 
-    /// Works like [`Self::probe`]. Returns the broker's answer if that leaves the alarms unknown.
-    pub(crate) fn refusal_of_probe(&mut self) -> Result<Option<Outcome>> {
-        match self.answer_to(Message::probe())? {
+    /// Works like [`Self::alarms`]. Returns the broker's answer if that leaves the alarms unknown.
+    pub(crate) fn refusal_of_test_message(&mut self) -> Result<Option<Outcome>> {
+        match self.answer_to(Message::test_message())? {
             // During an alarm the broker reads no message, so even a nack shows that there is none.
             Some(Outcome::Confirmed(_) | Outcome::Nacked { .. }) => Ok(None),
             Some(refusal @ Outcome::Refused(..)) => Ok(Some(refusal)),
             _ => Err(Error::new(
                 Kind::Unavailable(Server::Broker),
-                format!("the broker did not confirm a test message within {PROBE_MAX:?}"),
+                format!("the broker did not confirm a test message within {TEST_MESSAGE_MAX:?}"),
             )),
         }
     }
@@ -122,7 +122,7 @@ impl Session {
     }
 
     fn try_to_write(&mut self, exchange: &str) -> Result<Option<String>> {
-        let mut message = Message { exchange: exchange.into(), ..Message::probe() };
+        let mut message = Message { exchange: exchange.into(), ..Message::test_message() };
         if !exchange.is_empty() {
             // Another product might accept the invalid message, and deliver it.
             if self.broker().product != "RabbitMQ" {
@@ -139,14 +139,14 @@ impl Session {
         Ok(refusal.filter(|outcome| outcome.reason() == Some(Reason::Denied)).map(Outcome::into_text))
     }
 
-    /// Publishes a message that belongs to no event, and returns its outcome if that comes within [`PROBE_MAX`].
+    /// Publishes a message that belongs to no event, and returns its outcome if that comes within [`TEST_MESSAGE_MAX`].
     fn answer_to(&mut self, message: Message) -> Result<Option<Outcome>> {
         // The message needs a job id. Claims are numbered from 1, so claim 0 cannot clash with the id of a real event.
-        self.last_probe += 1;
-        let id = JobId { claim: 0, row: self.last_probe };
+        self.last_test_message += 1;
+        let id = JobId { claim: 0, row: self.last_test_message };
         self.send(vec![Job::new(id, message)]);
 
-        let deadline = Instant::now() + PROBE_MAX;
+        let deadline = Instant::now() + TEST_MESSAGE_MAX;
         let latencies_before = self.confirm_times.len();
         let mut others = Vec::new();
         let answer = loop {

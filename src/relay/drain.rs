@@ -246,7 +246,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         }
 
         let mut request = ClaimRequest::new(scope.clone(), rows_max, self.began);
-        request.write_probe = self.pending.write_probe();
+        request.test_update = self.pending.test_update();
         request.excluded = self.pending.excluded();
         // Skip the rows of this relay's open claims explicitly. One of them may have lost its locks unnoticed, and the
         // new claim would then send the same events again. Until they are committed, those rows also block the later

@@ -53,11 +53,13 @@ impl Engine {
         Self::on(Claimer::with(&config), RabbitMq, config)
     }
 
-    /// Implements [`Relay::probe_broker`](super::Relay::probe_broker).
-    pub(super) fn probe_broker(&mut self) -> Option<Trouble> {
-        let probed =
-            self.link.connect_if_needed(&self.config, &Stop::new()).and_then(|connection| connection.probe());
-        self.report.record_result(probed.err());
+    /// Implements [`Relay::check_alarms`](super::Relay::check_alarms).
+    pub(super) fn check_alarms(&mut self) -> Option<Trouble> {
+        let checked = self
+            .link
+            .connect_if_needed(&self.config, &Stop::new())
+            .and_then(|connection| connection.alarms());
+        self.report.record_result(checked.err());
         self.report.health.outage().cloned()
     }
 

@@ -468,8 +468,8 @@ impl Relay {
     /// Finds out whether the broker accepts messages, for a caller that had no events to send. RabbitMQ announces an
     /// alarm only to connections that publish, so this method publishes a message that reaches no queue, and waits two
     /// seconds for the answer. If the RabbitMQ user may not publish that message, an alarm goes unnoticed.
-    pub(crate) fn probe_broker(&mut self) -> Option<Trouble> {
-        self.engine.probe_broker()
+    pub(crate) fn check_alarms(&mut self) -> Option<Trouble> {
+        self.engine.check_alarms()
     }
 
     /// Closes the broker's connection with AMQP's closing handshake, within two seconds. Dropping a relay instead

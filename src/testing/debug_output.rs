@@ -26,7 +26,7 @@ fn a_payload_and_a_message_hide_the_body_and_the_headers() {
         exchange: "orders".into(),
         headers: [("token".to_owned(), SECRET.into())].into_iter().collect(),
         body: SECRET.into(),
-        ..Message::probe()
+        ..Message::test_message()
     };
     assert!(assert_hides(&message).contains("orders"));
 }

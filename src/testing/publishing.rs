@@ -105,7 +105,7 @@ fn internal_job(job: Job) -> publisher::Job {
         message_id: job.number.to_string(),
         headers: job.headers,
         body: vec![0; job.body_bytes],
-        ..Message::probe()
+        ..Message::test_message()
     };
     let mut internal =
         publisher::Job::new(JobId { claim: job.number.into(), row: job.number.into() }, message);

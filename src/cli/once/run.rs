@@ -142,7 +142,7 @@ fn relay(
         run.drained = !tick.more;
         run.leaves_work = leaves_work(&tick);
     } else if trouble.is_none() && tick.tally.claimed == 0 && !tick.stopped {
-        trouble = relay.probe_broker();
+        trouble = relay.check_alarms();
         lock(run).trouble.clone_from(&trouble);
         backlog = relay.outbox().together(|outbox| read_backlog(outbox, options, wants_figures, run));
     }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::report::{self, fields};
 use super::{filter, inbox_url};
-use crate::audit::receipts;
+use crate::audit::records;
 use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
@@ -169,7 +169,7 @@ fn read_inbox(
         Ok(database) => database,
         Err(problems) => return Some(Err(problems.to_string())),
     };
-    let read = receipts(outbox, database.as_ref(), &shown.listed.event_id, shown.listed.age);
+    let read = records(outbox, database.as_ref(), &shown.listed.event_id, shown.listed.age);
     read.map_err(|error| error.to_string()).transpose()
 }
 

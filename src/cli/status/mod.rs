@@ -52,7 +52,7 @@ struct BrokerView {
     node: Option<String>,
     connected_to: ConnectedNode,
     queues: Vec<Queue>,
-    /// The result of probing for alarms. It is an error if the broker blocks publishers.
+    /// What the test message has shown about alarms. It is an error if the broker blocks publishers.
     alarms: Result<Alarms>,
 }
 
@@ -104,7 +104,7 @@ fn read_overview(config: &Settings, format: Format, history: History) -> Overvie
             node: session.node(),
             connected_to,
             queues: queues::read(&mut session, config),
-            alarms: session.probe(),
+            alarms: session.alarms(),
         };
         session.close(CLOSE_MAX);
         seen

@@ -15,7 +15,7 @@ pub(crate) struct ClaimRequest {
     pub(crate) drain_began: Instant,
     pub(crate) excluded: ExcludedRows,
     pub(crate) paused: PausedDestinations,
-    pub(crate) write_probe: WriteProbe,
+    pub(crate) test_update: TestUpdate,
     pub(super) purpose: Purpose,
 }
 
@@ -28,15 +28,15 @@ pub(super) enum Purpose {
     Preview,
 }
 
-/// Says whether a claim runs the write probe before its events are sent. The probe marks a row as published and rolls
+/// Says whether a claim runs the test update before its events are sent. The test marks a row as published and rolls
 /// that back, to check that the table accepts such updates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WriteProbe {
+pub(crate) enum TestUpdate {
     /// The claim does not test whether the table accepts updates.
     None,
-    /// The claim tests whether the table accepts updates (see `settle/probe.rs`). A test update that times out counts
-    /// as accepted, because the real update is allowed more time.
-    Probe,
+    /// The claim tests whether the table accepts updates (see `settle/test_update.rs`). A test update that times out
+    /// counts as accepted, because the real update is allowed more time.
+    Lenient,
     /// The claim tests whether the table accepts updates, and a test update that times out counts as rejected. The
     /// relay asks for this after it has failed to mark many confirmed events as published.
     Strict,
@@ -50,7 +50,7 @@ impl ClaimRequest {
             drain_began,
             excluded: ExcludedRows::default(),
             paused: PausedDestinations::default(),
-            write_probe: WriteProbe::None,
+            test_update: TestUpdate::None,
             purpose: Purpose::Send,
         }
     }

@@ -18,7 +18,7 @@ mod unreadable;
 
 pub(crate) use batch::{
     Batch, CHEAP_TIME, Chain, ClaimRequest, ClaimScope, ExcludedRows, Expected, FEW_EVENTS, Head, LeftEvent,
-    NotClaimedReason, PausedDestinations, SPAN_MAX, ScanKind, WriteProbe,
+    NotClaimedReason, PausedDestinations, SPAN_MAX, ScanKind, TestUpdate,
 };
 pub(crate) use destination::DestinationText;
 pub(crate) use lease::{Claim, Lease};
@@ -106,8 +106,8 @@ pub(super) fn claim_batch(
         outbox.pool.preopen_sessions();
     }
     let mut claim = Claim::new(pooled, &batch.events);
-    if request.write_probe != WriteProbe::None {
-        claim.probe(request.write_probe)?;
+    if request.test_update != TestUpdate::None {
+        claim.test_update(request.test_update)?;
     }
     Ok(ClaimResult { claim: Some(claim), batch })
 }

@@ -9,9 +9,9 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 
 use super::Inspector;
-use crate::outbox::claim::WriteProbe;
+use crate::outbox::claim::TestUpdate;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::settle::probe::{PROBING, probe};
+use crate::outbox::settle::test_update::{TESTING, test_update};
 use crate::outbox::sql::{
     self, ClientExt, Statements, claim_values, integer, quote_identifier, quoted_table, render, suffixed,
     values,
@@ -193,14 +193,14 @@ impl Inspector {
         })
     }
 
-    /// Runs the write probe, as a relay does before its first send: it tries to finish an event, and rolls back.
-    pub(crate) fn probe(&mut self) -> Result<()> {
+    /// Runs the test update, as a relay does before its first send: it tries to finish an event, and rolls back.
+    pub(crate) fn test_update(&mut self) -> Result<()> {
         let statements = self.statements();
-        self.on_session(PROBING, move |connection| {
+        self.on_session(TESTING, move |connection| {
             let begin = statements.of(sql::claim::BEGIN);
             connection
-                .rehearse(&begin, |client| probe(client, &statements, &[], WriteProbe::Probe))
-                .map_err(|error| failure(PROBING, &error))?
+                .rehearse(&begin, |client| test_update(client, &statements, &[], TestUpdate::Lenient))
+                .map_err(|error| failure(TESTING, &error))?
         })
     }
 

@@ -5,7 +5,7 @@
 pub(super) mod early;
 mod fallback;
 pub(super) mod late;
-pub(super) mod probe;
+pub(super) mod test_update;
 
 pub(crate) use late::{LateConfirm, PendingConfirmsResult, write_confirms};
 

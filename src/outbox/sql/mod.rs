@@ -11,8 +11,8 @@
 //!
 //! Identifiers must be quoted with the functions of this module. Values are passed as parameters wherever PostgreSQL
 //! allows that. They are filled into the text in SET LOCAL, DDL and DO blocks, and in statements that share a round
-//! trip, such as the write probe (`settle/probe.rs`) and a source's batch (`source/batch.rs`). Facts from the catalog
-//! and the made-up values of the schema check are filled in too.
+//! trip, such as the test update (`settle/test_update.rs`) and a source's batch (`source/batch.rs`). Facts from the
+//! catalog and the made-up values of the schema check are filled in too.
 //!
 //! # Adding a statement
 //! Put the statement into the file for its topic in `sql/`, and pass its parameters by name, as in `values![rows_max]`.

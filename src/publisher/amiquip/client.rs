@@ -170,9 +170,9 @@ impl Client {
     }
 
     /// Publishes a message that reaches no queue, to see whether the broker closes the channel because of that message.
-    pub(in crate::publisher) fn publish_probe(&mut self) -> Result<(), Closed> {
+    pub(in crate::publisher) fn publish_test_message(&mut self) -> Result<(), Closed> {
         self.on_temporary_channel(|channel| {
-            convert::publish(channel, &Message::probe())?;
+            convert::publish(channel, &Message::test_message())?;
             // The broker does not reply to a publish. Switching on confirms is only a way to get a reply: that call
             // fails if the broker has closed the channel because of the message.
             channel.enable_publisher_confirms()

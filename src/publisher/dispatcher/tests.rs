@@ -115,7 +115,7 @@ fn a_channel_error_is_attributed_to_an_exchange_only_if_it_is_missing_or_not_wri
 }
 
 fn job(row: i64) -> Job {
-    Job::new(JobId { claim: 1, row }, Message::probe())
+    Job::new(JobId { claim: 1, row }, Message::test_message())
 }
 
 /// Returns a dispatcher with one probe, which no worker has taken yet.
@@ -278,7 +278,7 @@ fn a_channel_error_that_names_an_exchange_casts_no_suspicion_on_other_jobs() {
         (403, "access refused", vec![1, 2], false),
     ];
     for (code, text, suspects, is_remembered) in cases {
-        let for_a = Message { exchange: "a".into(), ..Message::probe() };
+        let for_a = Message { exchange: "a".into(), ..Message::test_message() };
         let mut dispatcher = with_jobs(vec![Job { message: for_a.clone(), ..job(1) }, job(2)]);
         let mut exchanges = ExchangeCache::default();
         let in_flight = take_ordinary(&mut dispatcher);

@@ -29,7 +29,7 @@ const FRAME_MAX: u32 = 4096;
 /// Returns a job for the exchange `x` and the routing key `k`. Its body is one byte, the number of its row.
 pub(crate) fn job(row: u8) -> Job {
     let message =
-        Message { exchange: "x".into(), routing_key: "k".into(), body: vec![row], ..Message::probe() };
+        Message { exchange: "x".into(), routing_key: "k".into(), body: vec![row], ..Message::test_message() };
     Job::new(JobId { claim: 1, row: row.into() }, message)
 }
 

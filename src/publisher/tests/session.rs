@@ -127,7 +127,7 @@ impl Session<'_> {
         if let State::Lost(reason) = self.state() {
             return Err(lost(reason));
         }
-        let message = Message { exchange: exchange.into(), ..Message::probe() };
+        let message = Message { exchange: exchange.into(), ..Message::test_message() };
         Ok(self.with(|it, broker, _| it.find_exchange(broker, &message)))
     }
 

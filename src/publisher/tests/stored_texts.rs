@@ -10,7 +10,7 @@ use crate::publisher::{lost, returns};
 fn the_text_of_a_returned_message_has_its_reason_and_a_cause_without_the_routing_key() {
     for (exchange, header) in [("", "other"), ("shop", "other"), ("shop", "x-delay")] {
         let mut message =
-            Message { exchange: exchange.into(), routing_key: "order.7".into(), ..Message::probe() };
+            Message { exchange: exchange.into(), routing_key: "order.7".into(), ..Message::test_message() };
         message.headers.insert(header.into(), 1.into());
         let text = returns::refusal(&message, "NO_ROUTE (312)").into_text();
         assert_eq!(last_error::reason(&text), Reason::Unroutable, "{text}");

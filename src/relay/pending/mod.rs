@@ -15,7 +15,7 @@ use crate::clock::{self, Throttle};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Identity, Row, real_key};
-use crate::outbox::claim::{Batch, ExcludedRows, LeftEvent, NotClaimedReason, WriteProbe};
+use crate::outbox::claim::{Batch, ExcludedRows, LeftEvent, NotClaimedReason, TestUpdate};
 use crate::outbox::connect::failure::was_canceled;
 use crate::outbox::settle::{LateConfirm, RejectedRow, SettleResult};
 use crate::outbox::store::Store;
@@ -73,14 +73,14 @@ impl PendingWrites {
     /// Returns whether, and how strictly, the next claim tests that the table accepts updates before anything is sent.
     /// The test runs until this relay has marked an event as PUBLISHED. Without it, a table that rejects updates would
     /// make every restarted relay send the same events again.
-    pub(super) fn write_probe(&self) -> WriteProbe {
+    pub(super) fn test_update(&self) -> TestUpdate {
         let rejected = self.rejected().events;
         if self.has_published {
-            WriteProbe::None
+            TestUpdate::None
         } else if rejected >= FIRST_ROWS as u64 / 2 {
-            WriteProbe::Strict
+            TestUpdate::Strict
         } else {
-            WriteProbe::Probe
+            TestUpdate::Lenient
         }
     }
 

@@ -6,7 +6,7 @@ use super::scripted::{GRACE, PUBLISH_TIMEOUT, SECOND, Scene, events, events_of_o
 use crate::clock;
 use crate::error::{Error, Kind};
 use crate::event::Payload;
-use crate::outbox::claim::{Batch, Lease, WriteProbe};
+use crate::outbox::claim::{Batch, Lease, TestUpdate};
 use crate::publisher::{State, blocked, lost};
 use crate::relay::claim_size::FIRST_ROWS;
 use crate::relay::concurrency::CLAIMS_MAX;
@@ -114,7 +114,7 @@ fn claims_are_small_and_test_the_table_until_a_commit_and_are_small_again_after_
     let [first, second, third] = &servers.requests[..] else { panic!("{:?}", servers.requests) };
     assert_eq!([first.rows_max, third.rows_max], [FIRST_ROWS; 2]);
     assert!(second.rows_max > FIRST_ROWS);
-    assert_eq!([first.write_probe, second.write_probe], [WriteProbe::Probe, WriteProbe::None]);
+    assert_eq!([first.test_update, second.test_update], [TestUpdate::Lenient, TestUpdate::None]);
     assert_eq!(servers.written_late, Vec::from_iter(100..110));
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use outboxd::Settings;
 use outboxd::relay::{Answer, Relay, Stage1, Stop};
 
-use super::probe::assert_refused;
 use super::refusing::refusals;
+use super::test_update::assert_refused;
 use super::{RUN, amqp_url};
 use crate::harness::{Postgres, PostgresOptions, unique, wait_until};
 use crate::world::{DEADLINE, World, init};

@@ -8,7 +8,7 @@ const EVENTS: i64 = 300;
 const FIRST_ROWS: usize = 64;
 
 /// Makes updates fail with the server's SQLSTATE for a full disk or memory. A really full disk would need a mount,
-/// which a test may not make. Only the first update succeeds, which is the write probe's.
+/// which a test may not make. Only the first update succeeds, which is the test update.
 fn fill(world: &mut World, code: &str) {
     let sql = format!(
         "create sequence room;

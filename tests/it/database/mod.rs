@@ -16,7 +16,6 @@ mod plans;
 mod poll_file;
 mod pooler;
 mod prepared;
-mod probe;
 mod psql;
 mod questions;
 mod races;
@@ -31,6 +30,7 @@ mod short_lived;
 mod slow;
 mod sql_texts;
 mod statements;
+mod test_update;
 mod tls;
 mod zones;
 

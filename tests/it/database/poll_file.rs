@@ -200,7 +200,7 @@ fn transactions(log: &str) -> Vec<Transaction> {
     committed
 }
 
-/// Returns true for the write probe, and for the statements that keep a long claim open.
+/// Returns true for the test update, and for the statements that keep a long claim open.
 fn is_occasional(text: &str) -> bool {
     let keeps_open = |name| STATEMENTS.contains(&(name, text));
     text.starts_with("savepoint") || keeps_open("claim::touch") || keeps_open("claim::blocks_migration")

@@ -230,7 +230,7 @@ fn a_failed_event_whose_update_the_table_rejects_is_not_retried_at_every_poll() 
     for _ in 0..5 {
         goes_on(&mut world, &queue, &relay);
     }
-    // The update is tried once or twice by the write probe, once with its claim, and once alone.
+    // The update is tried once or twice by the test update, once with its claim, and once alone.
     let tries: i64 = world.client.query_one("select last_value from tries", &[]).unwrap().get(0);
     assert!((3..=4).contains(&tries), "{tries}: {relay}");
     assert_eq!(world.row(follower).status, "WAITING", "{relay}");

@@ -15,7 +15,7 @@ fn once_counts_a_row_as_published_if_a_later_attempt_to_write_it_succeeds() {
     let mut world = World::new();
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
-    // The five rejected updates are two by the write probe, one with the claim, one alone, and the note in
+    // The five rejected updates are two by the test update, one with the claim, one alone, and the note in
     // `last_error`.
     let refusal = refusals(bad)[0].replace(
         "begin raise exception 'not this one';",
@@ -224,7 +224,7 @@ mod slow {
         let mut world = World::new();
         let queue = world.queue();
         world.insert_many(&queue, BACKLOG);
-        // The first row can be marked, so the write probe passes.
+        // The first row can be marked, so the test update passes.
         world.sql("alter table event_outbox add check (status <> 'PUBLISHED' or id = 1)");
         let mut relay = Relay::with(world.builder().set("batch_rows", "200").build().unwrap());
         let mut sent_by_tick = || {

@@ -13,7 +13,7 @@ fn a_settle_that_fails_with_a_transient_error_is_retried_without_duplicates() {
                 "create sequence calls;
                  create function refuse() returns trigger language plpgsql as $$
                      begin
-                         -- The first call is the probe's.
+                         -- The first call is the test update.
                          if nextval('calls') = 2 then raise exception 'not now' using errcode = '{code}'; end if;
                          return new;
                      end $$;

@@ -155,7 +155,7 @@ fn a_relay_that_cannot_stop_within_its_grace_exits_with_75() {
     let (queue, proxy) = (world.queue(), world.proxy_database());
     world.insert(&queue, "{}");
     let mut relay = world.start(&["--interval", "100ms", "--grace", "1s"]);
-    // Before the first event is published, the hold would catch the relay's write probe.
+    // Before the first event is published, the hold would catch the relay's test update.
     world.wait_for_published_by(&relay, 1);
     world.hold_settles();
     world.insert(&queue, "{}");

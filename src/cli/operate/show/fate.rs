@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::audit::Receipts;
+use crate::audit::Records;
 use crate::cli::layout::{Line, Tone};
 use crate::config::TableName;
 use crate::diagnosis::peers;
@@ -16,7 +16,7 @@ use crate::outbox::{Shown, Standing, Status};
 use crate::{shell, text};
 
 /// What the inbox says about a published event, or the reason why it could not be read.
-pub(super) type Inbox = Result<Receipts, String>;
+pub(super) type Inbox = Result<Records, String>;
 
 /// Returns the explanation of an event for which its standing alone would mislead.
 pub(super) fn explanation(
@@ -54,8 +54,8 @@ fn overdue(shown: &Shown, due_for: Duration, relays: &[SeenRelay], table: &Table
 }
 
 pub(super) fn consumer_lines(inbox: &Inbox, table: &TableName) -> Vec<Line> {
-    let Receipts { consumers, more, cutoff, hidden } = match inbox {
-        Ok(receipts) => receipts,
+    let Records { consumers, more, cutoff, hidden } = match inbox {
+        Ok(records) => records,
         Err(why) => {
             let line = Line::default().toned(Tone::Warning, "the consumers are not known:");
             return vec![line.text(format_args!(" {why}")).after_gap()];
@@ -66,10 +66,10 @@ pub(super) fn consumer_lines(inbox: &Inbox, table: &TableName) -> Vec<Line> {
     }
 
     let mut lines = vec![Line::heading("consumers in the inbox")];
-    let width = consumers.iter().map(|receipt| receipt.consumer.chars().count() + 1).max().unwrap_or(0);
-    for receipt in consumers {
-        let line = Line::new("  ").label(Tone::Plain, &receipt.consumer, width);
-        lines.push(match (&receipt.handled_at, &receipt.earlier_event_at) {
+    let width = consumers.iter().map(|record| record.consumer.chars().count() + 1).max().unwrap_or(0);
+    for record in consumers {
+        let line = Line::new("  ").label(Tone::Plain, &record.consumer, width);
+        lines.push(match (&record.handled_at, &record.earlier_event_at) {
             (Some(at), _) => line.toned(Tone::Good, "handled").text(format_args!(" at {at}")),
             (None, Some(at)) => line.toned(Tone::Bad, "probably dropped as a duplicate").text(format_args!(
                 ": its record of this event id is from {at}, over a day before this event was written"
@@ -80,7 +80,7 @@ pub(super) fn consumer_lines(inbox: &Inbox, table: &TableName) -> Vec<Line> {
     if *more {
         lines.push(Line::new(format_args!("  and more; only the first {} are listed", consumers.len())));
     }
-    if consumers.iter().all(|receipt| receipt.handled_at.is_some() || receipt.earlier_event_at.is_some()) {
+    if consumers.iter().all(|record| record.handled_at.is_some() || record.earlier_event_at.is_some()) {
         return lines;
     }
 
@@ -102,15 +102,15 @@ pub(super) fn consumer_lines(inbox: &Inbox, table: &TableName) -> Vec<Line> {
 }
 
 pub(super) fn inbox_json(inbox: &Inbox) -> Value {
-    let Receipts { consumers, more, cutoff, hidden } = match inbox {
-        Ok(receipts) => receipts,
+    let Records { consumers, more, cutoff, hidden } = match inbox {
+        Ok(records) => records,
         Err(why) => return json!({ "error": why }),
     };
-    let consumers = consumers.iter().map(|receipt| {
+    let consumers = consumers.iter().map(|record| {
         json!({
-            "name": receipt.consumer,
-            "handled_at": receipt.handled_at,
-            "earlier_event_at": receipt.earlier_event_at,
+            "name": record.consumer,
+            "handled_at": record.handled_at,
+            "earlier_event_at": record.earlier_event_at,
         })
     });
     json!({

@@ -57,7 +57,7 @@ impl Scenario {
                 routing_key: routing_key.into(),
                 message_id: id(key),
                 mandatory: true,
-                ..Message::probe()
+                ..Message::test_message()
             };
             self.natures.insert(key, self.broker.nature(&message));
             let mut job = Job::new(key, message);

@@ -44,7 +44,7 @@ fn an_unfinished_row_counts_as_undone_unless_it_shows_its_outcome() {
 }
 
 #[test]
-fn the_write_probe_samples_the_claims_rows_and_free_unfinished_rows_that_have_an_id() {
+fn the_test_update_samples_the_claims_rows_and_free_unfinished_rows_that_have_an_id() {
     let cases = [("due failed dead published no_id locked", "{1,2,9}")];
     Table::new().assert_results("settle::sample", &[("$ids", "array[9]")], "array_agg(distinct id)", &cases);
 }

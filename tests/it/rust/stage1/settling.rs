@@ -23,7 +23,7 @@ fn a_confirm_that_could_not_be_written_is_written_later_without_another_request(
     world.sql(refuse);
     let id = write(&mut world, &queue);
     assert_eq!(now(&stage1, &id), Answer::Published);
-    // The five updates are two write probes, the settle, and the drain's last two tries: all rows together, then row by
+    // The five updates are two test updates, the settle, and the drain's last two tries: all rows together, then row by
     // row.
     let mut tries = || -> i64 { world.client.query_one("select last_value from tries", &[]).unwrap().get(0) };
     wait_until("it has given up", DEADLINE, || (tries() >= 5).then_some(()));

@@ -1,4 +1,4 @@
-//! The write probe: no event is sent from a table that could not record it as published.
+//! The test update: no event is sent from a table that could not record it as published.
 
 use super::RUN;
 use super::refusing::refusals;
@@ -37,7 +37,7 @@ fn one_updatable_row_is_published_even_if_the_table_rejects_all_rows_around_it()
 }
 
 #[test]
-fn the_write_probe_updates_one_row_and_rolls_back() {
+fn the_test_update_updates_one_row_and_rolls_back() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 10);
@@ -63,11 +63,11 @@ fn nothing_is_sent_if_the_server_does_not_support_the_settle_statement() {
 
 /// The policy raises the SQLSTATE with which PostgreSQL reports a row that has just moved to another partition.
 #[test]
-fn the_write_probe_passes_if_its_sample_meets_a_row_that_has_moved() {
+fn the_test_update_passes_if_its_sample_meets_a_row_that_has_moved() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 2);
-    // The probe takes a sample only if the table rejects the first row.
+    // The test takes a sample only if the table rejects the first row.
     world.sql(&refusals(1)[2]);
     world.sql(
         "create sequence samples; grant usage on sequence samples to public;

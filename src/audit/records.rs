@@ -18,9 +18,9 @@ const CONSUMERS_MAX: usize = 20;
 
 /// What the inbox says about one event.
 #[derive(Default)]
-pub(crate) struct Receipts {
+pub(crate) struct Records {
     /// The consumers that have any row in the inbox, by name.
-    pub(crate) consumers: Vec<Receipt>,
+    pub(crate) consumers: Vec<Record>,
     /// This is true if the inbox has further consumers.
     pub(crate) more: bool,
     /// The time up to which the inbox was purged, if the event was written before that time.
@@ -29,7 +29,7 @@ pub(crate) struct Receipts {
     pub(crate) hidden: Option<Finding>,
 }
 
-pub(crate) struct Receipt {
+pub(crate) struct Record {
     pub(crate) consumer: String,
     /// The time at which the consumer has handled the event, or `None` if the inbox has no record of that.
     pub(crate) handled_at: Option<String>,
@@ -37,14 +37,14 @@ pub(crate) struct Receipt {
     pub(crate) earlier_event_at: Option<String>,
 }
 
-/// Reads the receipts of the event that was written `age` ago. `inbox` is the inbox's database, if that is not the
+/// Reads the records of the event that was written `age` ago. `inbox` is the inbox's database, if that is not the
 /// outbox's. Returns `None` if no such database is given, and the outbox's has no inbox.
-pub(crate) fn receipts(
+pub(crate) fn records(
     outbox: &mut Outbox,
     inbox: Option<&Database>,
     event_id: &str,
     age: Option<Duration>,
-) -> Result<Option<Receipts>> {
+) -> Result<Option<Records>> {
     match inbox {
         Some(database) => read(&mut SessionOpener::default().open(database)?, inbox, event_id, age),
         None => outbox.with_session(|pooled| read(&mut pooled.session, None, event_id, age)),
@@ -56,25 +56,25 @@ fn read(
     inbox: Option<&Database>,
     event_id: &str,
     age: Option<Duration>,
-) -> Result<Option<Receipts>> {
+) -> Result<Option<Records>> {
     let access = Fields(read_inbox(session, inbox, |client| client.row(sql::inbox::ACCESS, values![]))?);
     // In a database that the user has named, the query below fails with the remedy for a missing inbox.
     if inbox.is_none() && !access.get::<bool>("has_inbox")? {
         return Ok(None);
     }
-    let mut receipts = Receipts::default();
+    let mut records = Records::default();
     if access.get("has_row_security")? {
-        receipts.hidden = read_inbox(session, inbox, hidden)?;
-        if let Some(error) = receipts.hidden.as_ref().and_then(Finding::to_error) {
+        records.hidden = read_inbox(session, inbox, hidden)?;
+        if let Some(error) = records.hidden.as_ref().and_then(Finding::to_error) {
             return Err(error);
         }
     }
 
     let cutoff = if access.get("has_cutoff")? { sql::inbox::CUTOFF } else { "null" };
-    let statement = render(&with_parts(sql::inbox::RECEIPTS), &[("cutoff", cutoff)]);
+    let statement = render(&with_parts(sql::inbox::RECORDS), &[("cutoff", cutoff)]);
     let parameters = values![event_id = event_id.to_owned(), consumers_max = CONSUMERS_MAX as i32 + 1];
     let rows = read_inbox(session, inbox, move |client| client.rows(&statement, parameters))?;
-    receipts.more = rows.len() > CONSUMERS_MAX;
+    records.more = rows.len() > CONSUMERS_MAX;
     for row in rows.into_iter().take(CONSUMERS_MAX).map(Fields) {
         // Ages are compared, because the two databases' clocks may differ.
         let ages = row.duration("handled_age")?.zip(age);
@@ -83,10 +83,10 @@ fn read(
         });
         let time = row.get("handled_at")?;
         let (handled_at, earlier_event_at) = if is_reused { (None, time) } else { (time, None) };
-        receipts.consumers.push(Receipt { consumer: row.get("name")?, handled_at, earlier_event_at });
+        records.consumers.push(Record { consumer: row.get("name")?, handled_at, earlier_event_at });
         if age > row.duration("cutoff_age")? {
-            receipts.cutoff = row.get("cutoff")?;
+            records.cutoff = row.get("cutoff")?;
         }
     }
-    Ok(Some(receipts))
+    Ok(Some(records))
 }
