@@ -118,7 +118,7 @@ fn imports(sources: &[Source]) -> Vec<(&Source, String)> {
 
 #[test]
 fn no_module_imports_from_a_higher_layer_of_the_manuals_table() {
-    let page = fs::read_to_string(root().join("docs/design.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/architecture.md")).unwrap();
     let (_, layers) = page.split_once("| modules | job |\n|---|---|\n").unwrap();
     let layers: Vec<&str> = layers.lines().map_while(|row| row.split('|').nth(1)).collect();
     let layer_of = |path: &str| {
