@@ -338,7 +338,7 @@ mod slow {
             world.sql(manual::block(removal(), "sql"));
             // A consumer may share the database, and still need its inbox.
             world.sql("select from event_inbox, event_inbox_purged");
-            world.sql(code(removal(), "event_inbox"));
+            world.sql(manual::blocks_under(include_str!("../../../docs/upgrade.md"), "Remove outboxd")[1]);
             for role in texts(world, "select rolname::text from pg_roles where rolname like 'outbox\\_%'") {
                 world.sql(&code(removal(), "drop owned").replace("outbox_relay", &role));
             }
