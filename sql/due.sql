@@ -87,7 +87,8 @@ end
 -- for an event that is among them.
 case
     when id >= {first_recent_id} then (ordering_key collate "C") in (
-        select listed.* from {first_recent_id} as recent (first_id), lateral ({short_lived_keys and id >= recent.first_id}) as listed
+        select listed.* from {first_recent_id} as outboxd_recent (first_id),
+            lateral ({short_lived_keys and id >= outboxd_recent.first_id}) as listed
     )
     else (ordering_key collate "C") in ({short_lived_keys})
 end

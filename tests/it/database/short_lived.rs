@@ -79,10 +79,15 @@ mod slow {
         day.world.insert_with(&queue, "{}", "ordering_key", "'k'");
         let relay = day.world.start(&["--min-age", "10m", "--interval", "1s"]);
         wait_until("a claim has the bound", DEADLINE, || {
-            (day.count("as recent (first_id)") > 0).then_some(())
+            (day.count("as outboxd_recent (first_id)") > 0).then_some(())
         });
         let log = day.log();
-        assert!(!log.split("for no key update skip locked").next().unwrap().contains("as recent (first_id)"));
+        assert!(
+            !log.split("for no key update skip locked")
+                .next()
+                .unwrap()
+                .contains("as outboxd_recent (first_id)")
+        );
 
         insert_short_lived(&mut day.world, &queue);
         day.world.wait_for_published_by(&relay, 2);
