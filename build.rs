@@ -1,5 +1,6 @@
-//! Turns each `sql/TOPIC.sql` into a module with a constant for each statement. `src/outbox/sql/mod.rs` describes the
-//! format. A statement that uses an undeclared parameter, or declares an unused one, fails the build.
+//! Turns each `sql/TOPIC.sql` into a module with a constant for each statement, and puts the constants for all parts into
+//! the module `parts`. `src/outbox/sql/mod.rs` describes the format. A statement that uses an undeclared parameter, or
+//! declares an unused one, fails the build.
 
 #![allow(clippy::print_stdout)]
 
@@ -24,20 +25,37 @@ fn main() -> Result<(), Box<dyn Error>> {
             let Some((kind, name)) = heading(first) else { continue };
             let sql = compile(rest).map_err(|why| format!("{}, {name}: {why}", file.display()))?;
             if kind == "name" {
-                code += &format!("    pub(crate) const {}: &str = {sql:?};\n", name.to_uppercase());
-                statements.push((format!("{topic}::{name}"), sql));
-            } else if parts.insert(name.to_owned(), sql).is_some() {
+                let statement = constructor(&format!("{topic}::{name}"), &sql);
+                code += &constant(name, &statement);
+                statements.push(statement);
+            } else if parts.insert(name.to_owned(), constructor(name, &sql)).is_some() {
                 return Err(format!("{}: there is another part named {name}", file.display()).into());
             }
         }
         code += "}\n";
     }
+
+    // A part's constant holds only its placeholder, so that a choice or a fact can stand for the part there too.
+    let placeholder = |name: &String| constant(name, &constructor(name, &format!("{{{name} {{column}}}}")));
+    let constants: String = parts.keys().map(placeholder).collect();
+    code += &format!("#[allow(dead_code)]\npub(crate) mod parts {{\n{constants}}}\n");
+    let parts = Vec::from_iter(parts.into_values()).join(", ");
+    code +=
+        &format!("/// The text of each part, sorted by name.\nstatic PARTS: &[Statement] = &[{parts}];\n");
+
     let out = env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?;
     let out = Path::new(&out);
     fs::write(out.join("topics.rs"), code)?;
-    fs::write(out.join("parts.rs"), format!("&{:?}", Vec::from_iter(parts)))?;
-    // A test uses this list to prepare every statement on a real server.
-    Ok(fs::write(out.join("statements.rs"), format!("&{statements:?}"))?)
+    // The tests prepare and plan each statement of this list. It names no constant, so an unused one is still reported.
+    Ok(fs::write(out.join("statements.rs"), format!("&[{}]", statements.join(", ")))?)
+}
+
+fn constructor(name: &str, sql: &str) -> String {
+    format!("crate::outbox::sql::Statement::new({name:?}, {sql:?})")
+}
+
+fn constant(name: &str, constructor: &str) -> String {
+    format!("    pub(crate) const {}: super::Statement = {constructor};\n", name.to_uppercase())
 }
 
 fn heading(line: &str) -> Option<(&str, &str)> {

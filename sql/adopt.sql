@@ -117,7 +117,7 @@ select oid::text as number from pg_largeobject_metadata where oid = any ($number
 
 -- name: counts
 -- Counts the most frequent values of the columns that may mark a row as done. Each result row also has the total number
--- of pending rows. The values of the oldest row come first, judged by {column}, which grows with time.
+-- of pending rows. The values of the oldest row come first, judged by {row_time}, which grows with time.
 -- `examples` has one value of each column that was null throughout the sample, and then the greatest length of each text
 -- column. It is the same in each result row.
 -- The statement reads the whole table. Locks: none.
@@ -128,7 +128,7 @@ from (
         count(*),
         (sum(count(*) filter (where {pending})) over ())::int8 as pending,
         array[{examples}]::text[] as examples,
-        min({column}) as oldest
+        min({row_time}) as oldest
     from {table}
     group by 1
     order by 2 desc

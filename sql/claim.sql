@@ -1,4 +1,5 @@
--- The statements of a claim, which lock due rows and fetch the rows that may be sent.
+-- The statements of a claim, which lock due rows and fetch the rows that may be sent. src/outbox/claim/forms.rs puts them
+-- together, and says how to add a form.
 
 -- name: begin
 -- Opens a claim's transaction, and locks the table. A claim itself sends cheaper forms of the last two statements
@@ -261,8 +262,12 @@ id = any(array(select id from outboxd_wanted))
     || chr(10) || {destination_key} || chr(10)
 )
 
+-- part: is_paused
+-- Says whether the event's destination is paused, while the relay has paused none.
+false
+
 -- part: paused
--- True if the relay has paused the event's destination.
+-- Replaces `is_paused` while the relay has paused a destination. True if that is the event's destination.
 -- $paused text[]: a destination that begins with one of these texts is paused
 -- $not_paused text[]: a destination that equals one of these texts is not paused
 ({destination} ^@ any($paused) and {destination} not in (select unnest($not_paused)))
@@ -276,6 +281,14 @@ id = any(array(select id from outboxd_wanted))
 -- Lists the table's columns from which the part `fetched` computes its values.
 id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
 ordering_key, headers, exchange, routing_key, available_at, last_error
+
+-- part: over_max_age
+-- Says whether the event is too old to be sent, if the setting max_age does not apply.
+false
+
+-- part: is_over_max_age
+-- Replaces `over_max_age` if the setting max_age applies.
+{state} = 'over_max_age'
 
 -- part: fetched
 -- Lists the columns that a claim fetches from a row of `outbox`, with the payload as stored. `claim/fetch.rs` reads

@@ -27,6 +27,10 @@ outbox.id between {column} and {column}
 -- $ids int8[]
 outbox.id = any($ids) and ({column}) is true
 
+-- part: changed_history
+-- Replaces `changed_rows` in a statement that may change PUBLISHED rows.
+{history_rows {column}}
+
 -- part: rows_by_ctid
 -- Replaces `rows_by_id` if the table has no index on id but our partial ones, or has partitions by status, or has an
 -- index that could be mistaken for the primary key. A query with ORDER BY finds the rows, which costs two more pages a row.

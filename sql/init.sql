@@ -83,7 +83,7 @@ end;
 
 -- name: untuned
 -- Runs a statement on the table, or on each partition that stores rows, unless it has autovacuum parameters already.
-do $do$
+do {outer}
 declare
     leaf regclass;
 begin
@@ -98,7 +98,7 @@ loop
 {statement}$sql$, leaf);
 end loop;
 end
-$do$;
+{outer};
 
 -- name: index_drop
 -- Drops the invalid index that an interrupted concurrent build has left, so that the index can be built again. The

@@ -68,6 +68,10 @@ from outboxd_page
 -- A search for erased events replaces this part with `is_erased`. Other searches do not read the headers.
 false
 
+-- part: erased_in_page
+-- True for a row of the statement `page` that `page_is_erased` has found to be erased.
+is_erased
+
 -- part: aged_from
 -- Yields the time from which an event counts as old, or null if created_at is unset. As for max_age, an event that was
 -- scheduled for later begins to age when it becomes due.
@@ -316,6 +320,10 @@ end
 -- Marks a row for which the later events of its ordering key wait.
 -- Unlike `has_key`, the test of the length does not read a long key, so an event with a damaged key can be skipped.
 case when octet_length(ordering_key) > 0 and status in ({holding}) then 'ordered' end
+
+-- part: has_skip_note
+-- True for the rows that a skip leaves to its second pass.
+{skip_note} is not null
 
 -- part: skippable
 -- True if a skip has anything to do for a row that has one of its statuses.

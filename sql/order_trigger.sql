@@ -203,7 +203,7 @@ end;
 
 -- name: run_pending
 -- Runs the trigger for the events that this transaction has written so far. Until then, PostgreSQL refuses to alter the table.
-do $do$
+do {outer}
 declare
     pending text;
 begin
@@ -217,7 +217,7 @@ loop
     execute concat('set constraints ', pending, ' immediate; set constraints ', pending, ' deferred');
 end loop;
 end
-$do$;
+{outer};
 
 -- name: install
 -- Runs {statement}, which is the part `install_order_trigger`, with the variables of the statement `replace`.

@@ -23,7 +23,7 @@ current_setting('is_superuser') = 'on' or has_schema_privilege({column}.owner::o
 -- name: guard
 -- Runs {statement}, which is a text for format(), with the table's schema and row type, if the table lacks its guard.
 -- The table's owner gets the function, so that it can drop it.
-do $do$
+do {outer}
 declare
     outbox record;
 begin
@@ -42,7 +42,7 @@ loop
     end if;
 end loop;
 end
-$do$;
+{outer};
 
 -- part: visitor_names
 -- Lists the roles that web APIs give their visitors (PostgREST, Supabase, Neon).
@@ -72,7 +72,7 @@ to_regclass({table_name}) is null
 -- Runs {statement}. If {is_new} was true before, or the statement has set `is_new`, then takes from PUBLIC and the visitors'
 -- roles what default privileges have given them on the table, its partitions and its sequence.
 -- A later run leaves the owner's grants alone.
-do $do$
+do {outer}
 declare
     is_new boolean := {is_new};
     granted record;
@@ -100,7 +100,7 @@ loop
     execute concat('revoke all on ', granted.object, ' from ', granted.visitor);
 end loop;
 end
-$do$;
+{outer};
 
 -- part: samples_payloads
 -- True if pg_stats has or will get payloads of the table with the oid {column}, or of one of its partitions, and `no_statistics`
@@ -161,7 +161,7 @@ alter table {table} alter payload set statistics 0
 -- for ever, so the column is given its own type again, which deletes them and rewrites no row. That also resets the
 -- column's storage and compression, which are put back.
 -- Locks: the table against readers and writers, for a moment.
-do $do$
+do {outer}
 declare
     outbox constant oid := to_regclass({table_name});
 begin
@@ -193,7 +193,7 @@ else
     );
 end if;
 end
-$do$;
+{outer};
 
 -- part: revoke_triggers
 -- Yields the statement that takes TRIGGER and REFERENCES from all roles but the owner, on the table with the oid `outbox` and

@@ -74,11 +74,11 @@ where {of_id $id}
 order by outbox.id
 
 -- name: read_column
--- Reads a row's values in full, and fails if one is damaged or cannot be converted to UTF-8. {column} is one column, or a
+-- Reads a row's values in full, and fails if one is damaged or cannot be converted to UTF-8. {columns} is one column, or a
 -- list of them. The spaces keep the halves of two broken characters apart.
 -- Index: primary key. Locks: none.
 -- $id int8
-select octet_length(convert_to(concat_ws(' ', {column}), 'UTF8'))
+select octet_length(convert_to(concat_ws(' ', {columns}), 'UTF8'))
 from {table} as outbox
 where {of_id $id}
 order by outbox.id

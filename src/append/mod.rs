@@ -17,7 +17,7 @@ use crate::shell::DEFAULT_TABLE;
 use crate::outbox::connect::failure::{failure, of_application};
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{self, ClientExt, render, values};
+use crate::outbox::sql::{self, ClientExt, values};
 use crate::outbox::table::function::Function;
 use crate::outbox::table::{init_command, widen_event_id};
 use new_event::{Due, NewEvent};
@@ -102,7 +102,7 @@ impl Writer {
         if keys.is_empty() {
             return Ok(());
         }
-        let statement = render(sql::append::LOCK, &[("function", &Function::LockKeys.name(&self.table))]);
+        let statement = sql::append::LOCK.with("function", Function::LockKeys.name(&self.table)).text();
         let keys: Vec<_> = keys.into_iter().collect();
         transaction
             .rows(&statement, values![keys])
@@ -115,7 +115,7 @@ impl Writer {
     /// # Errors
     /// Fails in the same cases as [`cancel`].
     pub fn cancel(&self, transaction: &mut Transaction<'_>, event_id: &str) -> Result<bool> {
-        let statement = render(sql::append::CANCEL, &[("cancel", &Function::Cancel.name(&self.table))]);
+        let statement = sql::append::CANCEL.with("cancel", Function::Cancel.name(&self.table)).text();
         transaction
             .value(&statement, values![event_id])
             .map_err(|error| refused(&self.table, Function::Cancel, &error))
@@ -155,8 +155,9 @@ impl Writer {
             let ours = refused(&self.table, function, &error);
             if is_id_too_long(events, &error) { ours.with_remedy(widen_event_id(&self.table)) } else { ours }
         };
-        let words = [("append", &*function.name(&self.table)), ("payload_type", payload_type)];
-        transaction.rows(&render(sql::append::EVENTS, &words), values.or(&payloads)).map_err(failed)?;
+        let statement =
+            sql::append::EVENTS.with("append", function.name(&self.table)).with("payload_type", payload_type);
+        transaction.rows(statement, values.or(&payloads)).map_err(failed)?;
         Ok(ids)
     }
 }

@@ -127,8 +127,8 @@ pub(super) fn read_inbox<T: Send + 'static>(
     inbox: Option<&Database>,
     query: impl Question<T> + Send + 'static,
 ) -> Result<T> {
-    let answer =
-        session.on_connection(WHAT, move |connection| Ok(connection.ask(sql::session::BY_INDEX, query)))?;
+    let answer = session
+        .on_connection(WHAT, move |connection| Ok(connection.ask(&sql::session::BY_INDEX.text(), query)))?;
     let (lack, init) = match inbox {
         Some(database) => (
             format!("database {} has no inbox: check the inbox's URL", database.describe()),

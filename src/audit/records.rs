@@ -11,7 +11,7 @@ use crate::outbox::Outbox;
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::operate::query::Fields;
-use crate::outbox::sql::{self, ClientExt, render, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, Filling, values};
 
 /// At most this many consumers are listed.
 const CONSUMERS_MAX: usize = 20;
@@ -70,10 +70,10 @@ fn read(
         }
     }
 
-    let cutoff = if access.get("has_cutoff")? { sql::inbox::CUTOFF } else { "null" };
-    let statement = render(&with_parts(sql::inbox::RECORDS), &[("cutoff", cutoff)]);
+    let cutoff: Filling = if access.get("has_cutoff")? { sql::inbox::CUTOFF.into() } else { "null".into() };
+    let statement = sql::inbox::RECORDS.with("cutoff", cutoff);
     let parameters = values![event_id = event_id.to_owned(), consumers_max = CONSUMERS_MAX as i32 + 1];
-    let rows = read_inbox(session, inbox, move |client| client.rows(&statement, parameters))?;
+    let rows = read_inbox(session, inbox, move |client| client.rows(statement, parameters))?;
     records.more = rows.len() > CONSUMERS_MAX;
     for row in rows.into_iter().take(CONSUMERS_MAX).map(Fields) {
         // Ages are compared, because the two databases' clocks may differ.

@@ -4,7 +4,7 @@
 use crate::error::finding::Finding;
 use crate::error::remedy::{Command, Remedy};
 use crate::outbox::inspect::Durability;
-use crate::outbox::sql::{self, render};
+use crate::outbox::sql::{self};
 
 const ITEM: &str = "durability";
 
@@ -48,7 +48,7 @@ fn unlogged(tables: &[String]) -> Option<Finding> {
         [table] => format!("table {table} is"),
         _ => format!("tables {} are", listed(tables)),
     };
-    let statements = statements(tables, |table| render(sql::durability::SET_LOGGED, &[("table", table)]));
+    let statements = statements(tables, |table| sql::durability::SET_LOGGED.with("table", table).text());
     Some(Finding::warning(
         ITEM,
         format!("{subject} UNLOGGED, so a crash or a failover loses the committed events that wait there"),

@@ -6,7 +6,7 @@ use postgres::SimpleQueryMessage;
 
 use super::Outbox;
 use super::connect::failure::failure;
-use super::sql::{self, ClientExt, quoted_table, render, values};
+use super::sql::{self, ClientExt, quoted_table, values};
 use crate::config::TableName;
 use crate::error::Result;
 
@@ -21,16 +21,14 @@ pub(crate) struct SuspectCopy {
 
 pub(crate) fn has_copies(outbox: &mut Outbox) -> Result<bool> {
     let name = outbox.table().name.clone();
-    outbox.ask(WHAT, move |client| {
-        client.value(&sql::with_parts(sql::copies::HAS_COPIES), values![name = &name])
-    })
+    outbox.ask(WHAT, move |client| client.value(sql::copies::HAS_COPIES, values![name = &name]))
 }
 
 pub(crate) fn suspect_copies(outbox: &mut Outbox) -> Result<Vec<SuspectCopy>> {
     let name = outbox.table().name.clone();
     outbox.ask(WHAT, move |client| {
         let mut copies = Vec::new();
-        for row in client.rows(&sql::with_parts(sql::copies::SUSPECTS), values![name = &name])? {
+        for row in client.rows(sql::copies::SUSPECTS, values![name = &name])? {
             let table = TableName { schema: row.try_get("schema")?, name: name.clone() };
             copies.push(SuspectCopy { table, is_readable: row.try_get("is_readable")? });
         }
@@ -48,14 +46,15 @@ pub(crate) fn have_late_events(
     let mut statements = Vec::new();
     for copy in copies {
         let question =
-            render(sql::copies::HAS_LATE, &[("table", &quoted_table(copy)), ("milliseconds", &milliseconds)]);
-        statements.push(render(sql::source::RELEASING_LOCKS, &[("statement", &question)]));
+            sql::copies::HAS_LATE.with("table", quoted_table(copy)).with("milliseconds", &milliseconds);
+        statements.push(sql::source::RELEASING_LOCKS.with("statement", question).text());
     }
 
     let messages = outbox.with_session(|pooled| {
         let text = statements.join(";\n");
         pooled.session.on_connection(WHAT, move |connection| {
-            let messages = connection.ask(sql::session::BY_INDEX, |client| client.simple_query(&text));
+            let messages =
+                connection.ask(&sql::session::BY_INDEX.text(), |client| client.simple_query(&text));
             messages.map_err(|error| failure(WHAT, &error))
         })
     })?;

@@ -12,7 +12,7 @@ use crate::error::{Error, Kind, Result, Server};
 use super::connect::failure::failure;
 use super::connect::opener::SessionOpener;
 use super::connect::session::DatabaseSession;
-use super::sql::{self, ClientExt, quote_identifier, quoted_table, render, values};
+use super::sql::{self, ClientExt, quote_identifier, quoted_table, values};
 use super::table::function::Function;
 use super::table::{QueryResult, missing};
 use crate::config::url::database::DatabaseAddress;
@@ -137,7 +137,7 @@ impl Listener {
         if let Some(mut session) = self.session.take().filter(|_| is_silent) {
             let what = "running UNLISTEN";
             let ended = session.call_for(SLACK, what, move |client| {
-                client.batch_execute(sql::listen::END).map_err(|error| failure(what, &error))
+                client.batch_execute(&sql::listen::END.text()).map_err(|error| failure(what, &error))
             });
             if let Err(error) = ended {
                 log::debug!("{error}");
@@ -159,7 +159,7 @@ fn begin(client: &mut Client, table: &TableName) -> QueryResult<Listening> {
     let row = client.row(sql::listen::CHANNEL, values)?;
     let channel: Option<String> = row.try_get("channel")?;
     if let Some(channel) = &channel {
-        client.batch_execute(&render(sql::listen::BEGIN, &[("channel", &quote_identifier(channel))]))?;
+        client.batch_execute(&sql::listen::BEGIN.with("channel", quote_identifier(channel)).text())?;
     }
     Ok(Listening { channel, has_trigger: row.try_get("has_trigger")? })
 }

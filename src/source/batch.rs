@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::error::remedy::Remedy;
 use crate::event::last_error::RESENT;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{ClientExt, Prepared, Step, source, values};
+use crate::outbox::sql::{ClientExt, Prepared, Step, parts, source, values};
 use crate::outbox::table::{init_command, widen_event_id};
 use crate::shell;
 use crate::text::{is_hidden, quote_literal};
@@ -73,12 +73,14 @@ impl SourceBatch {
         pooled: &mut PooledSession,
         table: &DescribedTable,
     ) -> SourceResult<Vec<RowOutcome>> {
-        let mark = table.sql(if table.source.deletes() { "{delete_valid}" } else { "{update_valid}" });
-        let batch = table.sql("{batch_in_setting}");
-        let extra = [("row_lock", row_lock(table)), ("mark", &mark), ("batch", &batch)];
+        let mark = if table.source.deletes() { parts::DELETE_VALID } else { parts::UPDATE_VALID };
+        let move_rows = source::MOVE_ROWS
+            .with("row_lock", row_lock(table))
+            .with("mark", mark)
+            .with("batch", parts::BATCH_IN_SETTING);
         let mut steps = vec![
-            Step::Text(table.sql_with(source::SET_BATCH, &[("batch", &self.versions(self.rows_max))])),
-            Step::Frequent(table.sql_with(source::MOVE_ROWS, &extra)),
+            Step::Text(table.sql(source::SET_BATCH.with("batch", self.versions(self.rows_max)))),
+            Step::Frequent(table.sql(move_rows)),
         ];
         if table.facts.may_have_triggers {
             steps.push(Step::Text(source::DEFERRED_TRIGGERS.into()));
@@ -124,10 +126,10 @@ impl SourceBatch {
         let shared = values![rows = &rows, sent_before = &sent_before, resent = RESENT];
         let mut revived = 0;
         if !sent_before.is_empty() {
-            let result = client.changed(&table.sql(source::RESEND), values![].or(&shared));
+            let result = client.changed(table.sql(source::RESEND), values![].or(&shared));
             revived = result.or_else(|error| Err(outbox_fault(client, table, error)?))?;
         }
-        let result = client.row(&table.sql(source::APPEND), shared);
+        let result = client.row(table.sql(source::APPEND), shared);
         let result = result.or_else(|error| Err(outbox_fault(client, table, error)?))?;
         if result.try_get("overtakes")? {
             return Err(Fault::Table(problem(
@@ -161,7 +163,7 @@ impl SourceBatch {
     }
 
     fn examine_sql(&self, table: &SourceTable, lock: &str) -> String {
-        table.sql_with(source::EXAMINE, &[("row_lock", lock), ("batch", &self.versions(self.rows.len()))])
+        table.sql(source::EXAMINE.with("row_lock", lock).with("batch", self.versions(self.rows.len())))
     }
 
     /// Converts the result of the statement `examine`.
@@ -306,7 +308,7 @@ fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error
 /// Applies `done` to the rows, and fails if any of them is still pending afterwards, because that row would be sent
 /// again and again.
 fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> SourceResult<()> {
-    let changed = client.rows(&table.done(), values![rows])?;
+    let changed = client.rows(table.sql(table.done()), values![rows])?;
     let unchanged = "a trigger or a row security policy prevents the source's `done` from changing the row";
     let mut faults: HashMap<_, _> = rows.iter().map(|version| (*version, unchanged)).collect();
     let mut marked = Vec::new();
@@ -326,8 +328,8 @@ fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> SourceResult
     if marked.is_empty() {
         return Ok(());
     }
-    client.batch_execute(source::DEFERRED_TRIGGERS)?;
-    if client.value(&table.sql(source::IS_UNDONE), values![rows = marked])? {
+    client.batch_execute(&source::DEFERRED_TRIGGERS.text())?;
+    if client.value(table.sql(source::IS_UNDONE), values![rows = marked])? {
         return Err(Fault::SomeRow(not_done("a trigger makes the row pending again")));
     }
     Ok(())

@@ -78,7 +78,7 @@ impl BusyKeys {
 fn find(pooled: &mut PooledSession, newest: usize) -> SourceResult<(Vec<i64>, usize)> {
     let statement = pooled.statements.of(source::BUSY_KEYS);
     transaction::run(pooled, Access::Scan, move |client, _| {
-        client.batch_execute(session::BY_INDEX)?;
+        client.batch_execute(&session::BY_INDEX.text())?;
         let row = client.row(&statement, values![newest = bigint(newest), busy_min = bigint(BUSY_MIN)])?;
         let events = usize::try_from(row.try_get::<_, i64>("events")?).unwrap_or_default();
         Ok((row.try_get("hashes")?, events))

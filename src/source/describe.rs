@@ -13,7 +13,7 @@ use super::zone::Zoneless;
 use crate::config::{Source, TableName};
 use crate::outbox::connect::failure::outdated;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Prepared, Values, from_row, source, values, with_parts};
+use crate::outbox::sql::{Prepared, Statement, Values, from_row, source, values};
 
 /// The SQL part `description` returns a piece of SQL in each of these columns. Each piece replaces the placeholder of
 /// the same name in the statements of `sql/source.sql`.
@@ -63,7 +63,7 @@ pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Sourc
             values![pending = table.expression("pending"), has_ids = table.source.get("event_id").is_some()];
         let values = values.or(&table.names());
         row = transaction::ask(pooled, &table.found.name, Access::Scan, |client, prepared| {
-            Ok(look_up(client, prepared, &with_parts(source::DESCRIBE), values)?.pop())
+            Ok(look_up(client, prepared, source::DESCRIBE, values)?.pop())
         })?;
     }
     DescribedTable::of(pooled, table, row.as_ref(), &[])
@@ -120,10 +120,10 @@ impl DescribedTable {
 pub(super) fn look_up(
     client: &mut Client,
     prepared: &mut Prepared,
-    query: &str,
+    query: Statement,
     values: Values<'_>,
 ) -> SourceResult<Vec<postgres::Row>> {
-    let rows = prepared.rows(client, query, values);
+    let rows = prepared.rows(client, &query.text(), values);
     rows.map_err(|error| match outdated("describing a source", &error, prepared) {
         Some(outdated) => Fault::Session(outdated),
         None => error.into(),

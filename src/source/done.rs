@@ -18,7 +18,7 @@ const FIX_DONE: &str = "fix `done` in the [[source]]; a row on which it fails is
 
 /// Makes the server plan `done`, which fails if its SQL is wrong or if the role may not run it.
 pub(super) fn plan(pooled: &mut PooledSession, table: &SourceTable) -> SourceResult<()> {
-    let sql = table.sql_with(inspect::EXPLAIN, &[("statement", &table.done())]);
+    let sql = table.sql(inspect::EXPLAIN.with("statement", table.done()));
     transaction::ask_as_writer(pooled, &table.found.name, with_constant(&sql, "array[]::text[]"))?;
     Ok(())
 }
@@ -70,13 +70,13 @@ impl Predictor {
             return Ok(None);
         }
 
-        let mut parts = Vec::new();
+        let mut after_done = survey::AFTER_DONE;
         for name in ["own_name", "assigned_columns", "with_assigned", "with_generated", "violated"] {
-            parts.push((name, described.try_get::<_, Option<&str>>(name)?.unwrap_or("null")));
+            after_done = after_done.with(name, described.try_get::<_, Option<&str>>(name)?.unwrap_or("null"));
         }
         // This statement has to be undone, because `done` may call a function that runs NOTIFY, and even a read-only
         // transaction would deliver that notification at its commit.
-        let statement = table.sql_with(survey::AFTER_DONE, &parts);
+        let statement = table.sql(after_done);
         let Some(after) = table.ask_about_rows(pooled, &statement, rows)? else { return Ok(None) };
 
         if let Some(constraint) = after.try_get("violated")? {

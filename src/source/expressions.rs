@@ -15,7 +15,7 @@ use crate::error::{Error, Kind};
 use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::words;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{ClientExt, quoted_table, source, survey, values};
+use crate::outbox::sql::{ClientExt, parts, quoted_table, source, survey, values};
 
 /// The kind of SQL that a key holds.
 #[derive(Clone, Copy)]
@@ -67,11 +67,11 @@ pub(super) fn with_key(pooled: &mut PooledSession, table: &SourceTable, fault: F
 
 fn first_rejected(client: &mut Client, table: &SourceTable) -> SourceResult<Option<Error>> {
     // If the server cannot even plan a constant, no key is to blame.
-    client.rows(&value_plan(table, "null", "text"), values![])?;
+    client.rows(value_plan(table, "null", "text"), values![])?;
     for (key, form) in keys_set(table) {
         let sql = table.expression(key);
         let statement = match form {
-            Form::Condition => table.sql_with(survey::CONDITION_PLAN, &[("expression", &sql)]),
+            Form::Condition => table.sql(survey::CONDITION_PLAN.with("expression", &sql)),
             Form::SortOrder => table.sql(survey::ORDER_PLAN),
             Form::Assignments if table.source.deletes() => continue,
             Form::Assignments => table.sql(survey::DONE_PLAN),
@@ -95,7 +95,7 @@ fn first_rejected(client: &mut Client, table: &SourceTable) -> SourceResult<Opti
 }
 
 fn value_plan(table: &SourceTable, expression: &str, cast: &str) -> String {
-    table.sql_with(survey::VALUE_PLAN, &[("expression", expression), ("type", cast)])
+    table.sql(survey::VALUE_PLAN.with("expression", expression).with("type", cast))
 }
 
 fn keys_set(table: &SourceTable) -> impl Iterator<Item = (&'static str, Form)> {
@@ -126,7 +126,7 @@ pub(super) fn stuck_rows(
     let input = json!({
         "source": quoted_table(&table.found.name),
         "pending": table.expression("pending"),
-        "key": table.sql("{key_hash}"),
+        "key": table.sql(parts::KEY_HASH),
         "expressions": expressions,
         "rows": rows,
         "rows_max": HELD_MAX,
@@ -153,7 +153,7 @@ fn on_one_row(table: &SourceTable, key: &str, form: Form) -> Option<String> {
         Form::Condition => Some(sql),
         Form::SortOrder => Some(format!("rank() over (order by {sql})")),
         Form::Assignments => None,
-        Form::Payload => Some(table.sql("{source_payload}")),
+        Form::Payload => Some(table.sql(parts::SOURCE_PAYLOAD)),
         Form::Value(cast) => Some(format!("({sql})::{cast}")),
     }
 }

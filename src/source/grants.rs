@@ -14,7 +14,7 @@ use crate::error::remedy::{Command, Remedy};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{ClientExt, Values, quoted_table, survey, values, with_parts};
+use crate::outbox::sql::{ClientExt, Values, quoted_table, survey, values};
 use crate::outbox::table::QueryResult;
 
 const WHAT: &str = "looking at the privileges on a source";
@@ -88,7 +88,7 @@ fn of_source(
     let values = parameters(source, found.iter(), outbox).with("oids", oids);
 
     let mut errors = HashMap::new();
-    for row in client.rows(&with_parts(survey::GRANTS), values)? {
+    for row in client.rows(survey::GRANTS, values)? {
         errors.insert(row.try_get::<_, u32>("table_oid")?, lacking(&row)?);
     }
     Ok(found.iter().filter_map(|table| Some(outage_of(&table.name, errors.remove(&table.oid)?))).collect())

@@ -13,7 +13,7 @@ use crate::config::Source;
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::pool::{PooledSession, TakenSession};
-use crate::outbox::sql::{Values, quoted_table, survey, values, with_parts};
+use crate::outbox::sql::{Statement, Values, quoted_table, survey, values};
 
 /// A table of a source, as it was when the survey began.
 pub(super) struct ListedTable {
@@ -114,10 +114,9 @@ impl Answers {
     pub(super) fn ask<'a>(
         pooled: &mut PooledSession,
         tables: impl Iterator<Item = &'a SourceTable>,
-        statement: &str,
+        statement: Statement,
         values_of: impl Fn(&SourceTable, &[&SourceTable]) -> Values<'static>,
     ) -> Result<Self> {
-        let statement = with_parts(statement);
         let tables: Vec<_> = tables.filter(|table| table.found.exists).collect();
         let mut groups: Vec<_> = tables.chunks(TABLES_PER_QUERY).collect();
         let mut answers = HashMap::new();
@@ -127,7 +126,7 @@ impl Answers {
             let statement = statement.clone();
             let rows =
                 transaction::ask(pooled, &first.found.name, Access::Catalog, move |client, prepared| {
-                    look_up(client, prepared, &statement, values)
+                    look_up(client, prepared, statement, values)
                 });
             let asked = rows.and_then(|rows| {
                 for row in rows {

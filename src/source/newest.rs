@@ -21,7 +21,7 @@ use crate::message::Message;
 use crate::outbox::Outbox;
 use crate::outbox::connect::failure::was_canceled;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{survey, with_constant};
+use crate::outbox::sql::{Statement, survey, with_constant};
 
 /// `check` builds the messages of this many of a source's newest rows.
 const CHECKED_ROWS: i64 = 100;
@@ -172,8 +172,8 @@ fn newest_rows(
     table: &DescribedTable,
     purpose: Purpose,
 ) -> SourceResult<Vec<NewestRow>> {
-    let sql = table.sql_with(survey::LAST_ROWS, &[("reversed", &reversed(&table.expression("order_by")))]);
-    let (settings, rows_max): (&[&str], _) = match purpose {
+    let sql = table.sql(survey::LAST_ROWS.with("reversed", reversed(&table.expression("order_by"))));
+    let (settings, rows_max): (&[Statement], _) = match purpose {
         Purpose::Sample => (&[], 1),
         Purpose::Check => (&[survey::BE_BRIEF], CHECKED_ROWS),
     };

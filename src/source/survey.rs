@@ -21,7 +21,7 @@ use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{claim_values, seconds, survey, values};
+use crate::outbox::sql::{claim_values, parts, seconds, survey, values};
 
 /// A survey examines this many of each table's first pending rows. That is enough to find stuck rows, because they stay
 /// at the front while other rows are moved.
@@ -177,10 +177,10 @@ fn fetch_events(
     rows: Vec<String>,
     scheduled: Scheduled,
 ) -> SourceResult<BTreeMap<i64, RowAsEvent>> {
-    let too_old = table.sql("{state} = 'over_max_age'");
-    let even_if_not_due = (scheduled == Scheduled::Included).to_string();
-    let sql =
-        table.sql_with(survey::PREVIEW, &[("over_max_age", &too_old), ("even_if_not_due", &even_if_not_due)]);
+    let preview = survey::PREVIEW
+        .with("over_max_age", parts::IS_OVER_MAX_AGE)
+        .with("even_if_not_due", scheduled == Scheduled::Included);
+    let sql = table.sql(preview);
     let values = values![rows].or(&claim_values(&table.config));
     let fetched = table.ask(pooled, Access::Read, sql, values)?;
 
@@ -297,7 +297,7 @@ fn count_pending(
     unlistable: &[String],
 ) -> SourceResult<postgres::Row> {
     with_created_at(table, |created_at| {
-        let sql = table.sql_with(survey::COUNT, &[("created_at", created_at)]);
+        let sql = table.sql(survey::COUNT.with("created_at", created_at));
         table.ask_for_row(pooled, sql, values![unlistable = unlistable.to_vec()])
     })
 }
@@ -309,17 +309,18 @@ fn count_late(
     after: Duration,
 ) -> SourceResult<Option<u64>> {
     with_created_at(table, |created_at| {
-        // If no column looks like the time of writing, the row's times may all be old dates of the business.
-        let times = match table.sql("{written_at}").as_str() {
-            "null" if created_at == "null" => return Ok(None),
-            "null" => "null::timestamptz[]".into(),
-            _ => table.sql("{times}"),
-        };
         let was_pending = earlier(&table.expression("pending"), after);
-        let extra = [("times", &*times), ("created_at", created_at), ("was_pending", &was_pending)];
+        let mut late = survey::LATE.with("created_at", created_at).with("was_pending", was_pending);
+        // If no column looks like the time of writing, the row's times may all be old dates of the business.
+        if table.lacks_written_at() {
+            if created_at == "null" {
+                return Ok(None);
+            }
+            late = late.with("times", "null::timestamptz[]");
+        }
         let values =
             values![unlistable = unlistable.to_vec(), late_after = seconds(after), rows_max = LATE_MAX];
-        let counted = table.ask_for_row(pooled, table.sql_with(survey::LATE, &extra), values)?;
+        let counted = table.ask_for_row(pooled, table.sql(late), values)?;
         Ok(counted.try_get::<_, Option<i64>>(0)?.map(i64::unsigned_abs))
     })
 }

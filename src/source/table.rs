@@ -15,7 +15,8 @@ use crate::error::{Error, Result, item};
 use crate::outbox::connect::failure::{failure, outdated};
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{
-    ClientExt, Prepared, Statements, Step, Values, quoted_table, render, source, values, with_constant,
+    ClientExt, Filling, Fillings, Prepared, Statement, Statements, Step, Values, quoted_table, source,
+    values, with_constant,
 };
 use crate::outbox::table::QueryResult;
 use crate::text::quote_literal;
@@ -32,8 +33,8 @@ pub(super) struct SourceTable {
     pub(super) found: FoundTable,
     pub(super) config: Arc<Settings>,
     statements: Arc<Statements>,
-    /// The name and the SQL text of each placeholder that belongs to this table.
-    placeholders: Vec<(&'static str, String)>,
+    /// The SQL text for each placeholder that belongs to this table.
+    placeholders: Fillings,
 }
 
 /// A table that matches a source's `table`.
@@ -66,7 +67,7 @@ fn tables_with(
         })
     };
     let values = values![schema = &name.schema, name = &name.name];
-    let (text, parameters) = values.bind(source::TABLES);
+    let (text, parameters) = values.bind(&source::TABLES.text());
     prepared.query(client, &text, parameters, true)?.map(|row| found(&row)).collect()
 }
 
@@ -80,7 +81,7 @@ pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> R
         let mut questions: Vec<_> = tables.iter().map(|table| table.sql(source::HAS_PENDING)).collect();
         // The commit releases the locks of the last table.
         for question in questions.iter_mut().rev().skip(1) {
-            *question = render(source::RELEASING_LOCKS, &[("statement", question)]);
+            *question = source::RELEASING_LOCKS.with("statement", question.as_str()).text();
         }
         let questions = questions.into_iter().map(Step::Text).collect();
         match transaction::ask_at_once(pooled, &last.found.name, questions) {
@@ -143,7 +144,7 @@ impl SourceTable {
             found,
             config: config.clone(),
             statements: statements.clone(),
-            placeholders: Vec::new(),
+            placeholders: Fillings::default(),
         };
         for key in Source::keys().filter(|key| *key != "table") {
             table.fill_in(key, table.expression(key));
@@ -168,7 +169,12 @@ impl SourceTable {
 
     /// Makes the placeholder `name` stand for `sql` in all statements of this table.
     pub(super) fn fill_in(&mut self, name: &'static str, sql: String) {
-        self.placeholders.push((name, sql));
+        self.placeholders.add(name, sql);
+    }
+
+    /// Returns true if the survey has found no column that looks like the time at which a row was written.
+    pub(super) fn lacks_written_at(&self) -> bool {
+        matches!(self.placeholders.get("written_at"), Some(Filling::Text(column)) if column == "null")
     }
 
     /// Returns the names of this table and of the outbox, as parameters for queries on the catalog.
@@ -178,21 +184,14 @@ impl SourceTable {
         values![].or(&values![source, outbox])
     }
 
-    /// Returns the statement `text` with this table's placeholders filled in.
-    pub(super) fn sql(&self, text: &str) -> String {
-        self.sql_with(text, &[])
-    }
-
-    /// Works like [`Self::sql`], and also fills in the placeholders of `extra`, which take precedence over the
-    /// table's.
-    pub(super) fn sql_with(&self, text: &str, extra: &[(&str, &str)]) -> String {
-        let own = self.placeholders.iter().map(|(name, value)| (*name, value.as_str()));
-        self.statements.with(text, &extra.iter().copied().chain(own).collect::<Vec<_>>())
+    /// Returns the statement's text for this table and the outbox.
+    pub(super) fn sql(&self, statement: Statement) -> String {
+        statement.text_with(&[&self.placeholders, &self.statements.facts])
     }
 
     /// Returns the statement that applies `done` to given rows.
-    pub(super) fn done(&self) -> String {
-        self.sql(if self.source.deletes() { source::DELETE } else { source::UPDATE })
+    pub(super) fn done(&self) -> Statement {
+        if self.source.deletes() { source::DELETE } else { source::UPDATE }
     }
 
     pub(super) fn outage(&self, error: Error) -> TableFinding {
@@ -235,11 +234,12 @@ impl SourceTable {
     pub(super) fn ask_with(
         &self,
         pooled: &mut PooledSession,
-        settings: &[&str],
+        settings: &[Statement],
         statement: &str,
     ) -> SourceResult<Vec<SimpleQueryRow>> {
-        let statements = [settings, &[statement]].concat().join(";\n");
-        let question = render(source::RELEASING_LOCKS, &[("statement", &statements)]);
+        let mut statements: Vec<_> = settings.iter().map(Statement::text).collect();
+        statements.push(statement.into());
+        let question = source::RELEASING_LOCKS.with("statement", statements.join(";\n")).text();
         transaction::ask_at_once(pooled, &self.found.name, vec![Step::Text(question)])
     }
 

@@ -104,7 +104,7 @@ pub(super) fn run<T: Send + 'static>(
     roll_back_on_fault(pooled, move |client, prepared| {
         client.batch_execute(&begin).map_err(|error| Fault::Session(failure(WHAT, &error)))?;
         let done = work(client, prepared)?;
-        client.batch_execute(commit(access))?;
+        client.batch_execute(&commit(access))?;
         Ok(done)
     })
 }
@@ -116,7 +116,7 @@ pub(super) fn run_at_once(
     steps: Vec<Step>,
 ) -> SourceResult<Vec<SimpleQueryRow>> {
     let first = Step::Text(begin(pooled, access));
-    let last = Step::Text(commit(access).into());
+    let last = Step::Text(commit(access));
     roll_back_on_fault(pooled, move |client, prepared| {
         Ok(prepared.run_together(client, once(first).chain(steps).chain(once(last)))?)
     })
@@ -131,22 +131,21 @@ fn begin(pooled: &PooledSession, access: Access) -> String {
         Access::Read => ("read only", Some(source::BY_CTID)),
         Access::Write => ("", Some(source::BY_CTID)),
     };
-    let begin = pooled.statements.with(source::BEGIN, &[("access_mode", access_mode)]);
-    let mut statements = vec![begin.as_str()];
+    let mut statements = vec![pooled.statements.of(source::BEGIN.with("access_mode", access_mode))];
     if pooled.session.has_transaction_timeout {
-        statements.push(session::NO_TRANSACTION_TIMEOUT);
+        statements.push(session::NO_TRANSACTION_TIMEOUT.text());
     }
-    statements.extend(planning);
+    statements.extend(planning.map(String::from));
     if matches!(access, Access::Write) {
-        statements.push(order_trigger::KEEP_IDS);
+        statements.push(order_trigger::KEEP_IDS.text());
     }
     statements.join(";\n")
 }
 
-fn commit(access: Access) -> &'static str {
+fn commit(access: Access) -> String {
     match access {
-        Access::Scan | Access::Catalog | Access::Read => "commit",
-        Access::Write => source::COMMIT,
+        Access::Scan | Access::Catalog | Access::Read => "commit".into(),
+        Access::Write => source::COMMIT.text(),
     }
 }
 

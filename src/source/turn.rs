@@ -303,7 +303,7 @@ impl Turn<'_> {
             let rows: Vec<_> = logged.iter().map(|(version, _)| version).collect();
             let row_name: String = client.value(source::ROW_NAME, table.names())?;
             let names =
-                client.rows(&table.sql_with(source::ROW_NAMES, &[("row_name", &row_name)]), values![rows])?;
+                client.rows(table.sql(source::ROW_NAMES.with("row_name", &row_name)), values![rows])?;
             for (row, (_, why)) in names.iter().zip(logged) {
                 let Some(name): Option<&str> = row.try_get("name")? else { continue };
                 let cause = why.what().into();

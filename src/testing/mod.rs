@@ -15,6 +15,7 @@ pub(crate) mod remedies;
 pub mod settles;
 #[cfg(test)]
 pub(crate) mod simulated;
+pub mod sql;
 #[cfg(test)]
 pub(crate) mod watchdog;
 

@@ -14,12 +14,12 @@ use super::batch::Expected;
 
 /// Returns the query that finds a row if the table no longer holds only the `expected` events.
 pub(super) fn question(sql: &Statements, config: &Settings, expected: Expected) -> String {
-    let text = match expected {
+    let question = match expected {
         Expected::FewScheduled => sql::idle::COULD_BE_DUE_AMONG_FEW,
         Expected::ManyScheduled if sql.capabilities.has_due_indexes => sql::idle::COULD_BE_DUE_AMONG_MANY,
-        _ => sql::idle::HAS_UNFINISHED,
+        _ => return sql.of(sql::idle::HAS_UNFINISHED),
     };
-    sql.with(text, &[("counts_attempted", &config.max_age.is_some().to_string())])
+    sql.of(question.with("counts_attempted", config.max_age.is_some()))
 }
 
 /// The facts about one session that decide which statements its idle polls need.
@@ -73,7 +73,7 @@ impl IdlePolls {
             steps.push(Step::Text(sql.of(sql::idle::GUARDS)));
         }
         if !self.may_update {
-            steps.push(Step::Explain(sql.of("{empty_update}")));
+            steps.push(Step::Explain(sql.of(sql::parts::EMPTY_UPDATE)));
         }
         steps.push(Step::OfEachPoll(question));
         steps

@@ -1,13 +1,14 @@
 //! A claim locks due rows in one transaction, keeps the rows that may be sent without breaking the order of their key,
 //! and fetches those rows. The row locks are the lease: no other relay can send the events until the transaction ends.
 //!
-//! This file runs a claim on a pooled session. `steps.rs` has the steps, and `queries.rs` sends them to PostgreSQL. A
-//! claim writes no outcome; `outbox/settle` does that.
+//! This file runs a claim on a pooled session. `steps.rs` has the steps, `forms.rs` their statements, and `queries.rs`
+//! sends those to PostgreSQL. A claim writes no outcome; `outbox/settle` does that.
 
 mod ahead;
 pub(super) mod batch;
 pub(super) mod destination;
 pub(crate) mod fetch;
+pub(crate) mod forms;
 pub(super) mod idle;
 pub(super) mod lease;
 pub(super) mod order;
@@ -171,7 +172,7 @@ fn identities(outbox: &mut Outbox, rows: Vec<i64>) -> Result<HashMap<i64, Identi
         let rows = rows.clone();
         let sql = pooled.statements.of(sql::settle::LATE_IDENTITIES);
         pooled.session.change("reading the events whose outcome is not written yet", move |client| {
-            client.batch_execute(sql::session::BY_INDEX)?;
+            client.batch_execute(&sql::session::BY_INDEX.text())?;
             let rows = client.rows(&sql, values![ids = rows])?;
             rows.iter().map(|row| Ok((row.try_get("id")?, row.try_get("identity")?))).collect()
         })

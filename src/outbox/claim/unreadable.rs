@@ -25,8 +25,9 @@ const ADVANCE: &str = "run outboxd init, which advances the sequence";
 
 use super::batch::{Batch, ClaimScope, Expected, LeftEvent, NotClaimedReason};
 use super::fetch::lossy;
+use super::forms::Reads;
 use super::order::{Locked, UnfinishedRow};
-use super::queries::{PostgresQueries, Reads, locked_reader};
+use super::queries::{PostgresQueries, locked_reader};
 use super::steps::{ClaimQueries, LockedRows, Search, take};
 
 /// A claim that is repeated to find unreadable rows takes at most this number of rows. Each unreadable row costs a few

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use postgres::error::SqlState;
 use postgres::{Client, Row};
 
-use crate::outbox::sql::{Prepared, Values, session};
+use crate::outbox::sql::{Prepared, Statement, Values, session};
 
 /// A question joins only a transaction that is younger than this. The limit bounds how much longer the questions hold
 /// their locks on the table, and how far `now()` lags behind the clock.
@@ -72,9 +72,10 @@ impl Connection<'_> {
 
     /// Runs a query on the catalog as a question. Such a query takes much longer to plan than to run, so a session that
     /// is kept for long keeps the plan too.
-    pub(crate) fn look_up(&mut self, statement: &str, values: Values<'_>) -> QueryResult<Vec<Row>> {
-        let setup = if self.prepared.is_for_long() { session::GENERIC_PLAN } else { "" };
-        self.ask_prepared(setup, |client, prepared| prepared.rows(client, statement, values))
+    pub(crate) fn look_up(&mut self, statement: Statement, values: Values<'_>) -> QueryResult<Vec<Row>> {
+        let setup = if self.prepared.is_for_long() { session::GENERIC_PLAN.text() } else { String::new() };
+        let text = statement.text();
+        self.ask_prepared(&setup, |client, prepared| prepared.rows(client, &text, values))
     }
 
     fn ask_prepared<T>(&mut self, setup: &str, work: impl PreparedQuestion<T>) -> QueryResult<T> {
@@ -83,7 +84,7 @@ impl Connection<'_> {
                 return result;
             }
         }
-        self.begin_with(&[self.begin, session::READ_ONLY, setup].join(";\n"))?;
+        self.begin_with(&[self.begin, &session::READ_ONLY.text(), setup].join(";\n"))?;
         let began = Instant::now();
         let answer = work(self.client, self.prepared)?;
         if let Some(open) = self.open {

@@ -6,7 +6,7 @@ use super::Inspector;
 use crate::config::{Settings, Source, TableName};
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, ClientExt, from_row, render, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, from_row, values};
 use crate::outbox::table::QueryResult;
 
 const WHAT: &str = "looking for unlogged tables and asynchronous commits";
@@ -38,7 +38,7 @@ pub(crate) fn durability(outbox: &mut Outbox) -> Result<Durability> {
 }
 
 fn read(client: &mut Client, settings: &Settings) -> QueryResult<Durability> {
-    let statement = render(&with_parts(sql::durability::FACTS), &[("tables", sql::source::TABLES)]);
+    let statement = sql::durability::FACTS.with("tables", sql::source::TABLES).text();
     let mut read = |table: &TableName| -> QueryResult<Durability> {
         let row = client.row(&statement, values![schema = &table.schema, name = &table.name])?;
         Ok(from_row!(row => Durability {

@@ -245,16 +245,15 @@ impl PooledSession {
         // A session that is kept may have announced a broker that the relay has left since.
         let is_outdated = self.announced.replace(own.facts.clone()).is_some_and(|facts| facts != own.facts);
         let meeting = self.session.on_connection(WHAT, move |connection| {
-            let statement = sql::with_parts(sql::peers::MEET);
             let meet = || {
                 if is_outdated {
-                    connection.client()?.batch_execute(sql::session::WITHDRAW)?;
+                    connection.client()?.batch_execute(&sql::session::WITHDRAW.text())?;
                 }
                 // With obstacles, the statement takes a lock that must not outlast it.
                 if connection.prepared.is_for_long() && conditions.obstacles.is_empty() {
-                    connection.look_up(&statement, values)
+                    connection.look_up(sql::peers::MEET, values)
                 } else {
-                    connection.client()?.rows(&statement, values)
+                    connection.client()?.rows(sql::peers::MEET, values)
                 }
             };
             let meeting = match meet().and_then(Meeting::read) {
@@ -283,7 +282,7 @@ impl PooledSession {
 pub(super) fn look(client: &mut Client, table: &str, facts: Vec<String>) -> QueryResult<Peers> {
     let own = Announcement { facts, interval: Duration::ZERO, working_since: Instant::now() };
     let values = parameters(table.into(), &own, &Conditions::NONE, None);
-    Ok(Meeting::read(client.rows(&sql::with_parts(sql::peers::MEET), values)?)?.peers)
+    Ok(Meeting::read(client.rows(sql::peers::MEET, values)?)?.peers)
 }
 
 fn parameters(

@@ -54,7 +54,7 @@ impl Inspector {
                 let values = values![sample = SAMPLE_ROWS, kinds_max, left_out];
                 client.rows(&statement, values)?.iter().map(kind).collect()
             };
-            connection.ask(BY_INDEX, read).map_err(|error| failure(what, &error))
+            connection.ask(&BY_INDEX.text(), read).map_err(|error| failure(what, &error))
         })
     }
 
@@ -82,15 +82,15 @@ impl UnreadableRows {
         statements: &Statements,
         statuses: &str,
     ) -> QueryResult<()> {
-        let next_page = statements.with(sql::inspect::PAGE, &[("statuses", statuses)]);
+        let next_page = statements.of(sql::inspect::PAGE.with("statuses", statuses));
         let read_rows = statements.of(sql::inspect::READABLE);
         let read_event_id = statements.of(sql::inspect::EVENT_ID);
 
         let started = Instant::now();
         let mut from = Some(i64::MIN);
         while let Some(lowest) = from {
-            let page =
-                connection.ask(BY_INDEX, |client| client.rows(&next_page, values![first_id = lowest]))?;
+            let page = connection
+                .ask(&BY_INDEX.text(), |client| client.rows(&next_page, values![first_id = lowest]))?;
             let page = page.iter().map(|row| row.try_get("id")).collect::<QueryResult<Vec<i64>>>()?;
             if page.is_empty() && self.has_read {
                 break;
@@ -105,13 +105,18 @@ impl UnreadableRows {
                     return Ok(());
                 }
                 match (
-                    attempt(connection, BY_INDEX, &read_rows, values![ids, seconds = left.as_secs_f64()])?,
+                    attempt(
+                        connection,
+                        &BY_INDEX.text(),
+                        &read_rows,
+                        values![ids, seconds = left.as_secs_f64()],
+                    )?,
                     ids,
                 ) {
                     (Ok(_), _) => self.has_read = true,
                     (Err(error), []) => return Err(error),
                     (Err(_), [id]) => {
-                        let row = attempt(connection, BY_INDEX, &read_event_id, values![id])?
+                        let row = attempt(connection, &BY_INDEX.text(), &read_event_id, values![id])?
                             .unwrap_or_default()
                             .pop();
                         let event_id = match row {

@@ -13,8 +13,7 @@ use crate::outbox::claim::TestUpdate;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::settle::test_update::{TESTING, test_update};
 use crate::outbox::sql::{
-    self, ClientExt, Statements, claim_values, integer, quote_identifier, quoted_table, render, suffixed,
-    values,
+    self, ClientExt, Statements, claim_values, integer, quote_identifier, quoted_table, suffixed, values,
 };
 use crate::outbox::table::QueryResult;
 use crate::outbox::table::advice::{self, Depth};
@@ -124,7 +123,7 @@ impl Inspector {
         let name = self.database.table.name.clone();
         self.ask("looking for the table in other schemas", move |client| {
             let mut outboxes = Vec::new();
-            for row in client.rows(&sql::with_parts(sql::table::IN_OTHER_SCHEMAS), values![name = &name])? {
+            for row in client.rows(sql::table::IN_OTHER_SCHEMAS, values![name = &name])? {
                 let is_usable: bool = row.try_get("is_usable")?;
                 let is_partition: bool = row.try_get("is_partition")?;
                 if is_usable && !is_partition {
@@ -165,7 +164,7 @@ impl Inspector {
     pub(crate) fn unreadable_sequence(&mut self, table: &TableName) -> Result<Option<String>> {
         let table = quoted_table(table);
         self.ask("looking at the sequence", move |client| {
-            client.value(&sql::with_parts(sql::inspect::UNREADABLE_SEQUENCE), values![table])
+            client.value(sql::inspect::UNREADABLE_SEQUENCE, values![table])
         })
     }
 
@@ -189,7 +188,7 @@ impl Inspector {
                 })
             };
             let values = values![table = quoted_table(&table), written = WRITTEN, filters, deletes];
-            client.rows(&sql::with_parts(sql::inspect::ONLOOKERS), values)?.iter().map(onlooker).collect()
+            client.rows(sql::inspect::ONLOOKERS, values)?.iter().map(onlooker).collect()
         })
     }
 
@@ -221,18 +220,15 @@ impl Inspector {
             let explain = move |client: &mut postgres::Client| {
                 let mut partition_indexes = Vec::new();
                 if statements.capabilities.has_partitions {
-                    partition_indexes = client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
+                    partition_indexes = client.value(statements.of(sql::partition::INDEX_NAMES), values)?;
                 }
                 let values = values![
                     span = integer(settings.batch_rows),
                     first_id = i64::MIN,
                     skipped = Vec::<i64>::new()
                 ];
-                let explain = render(sql::inspect::EXPLAIN, &[("statement", sql::claim::SPAN_BY_ID)]);
-                let explain = statements.with(
-                    &explain,
-                    &[("among", "true"), ("is_paused", "false"), ("span_key", "ordering_key")],
-                );
+                let span = sql::claim::SPAN_BY_ID.with("among", true).with("span_key", "ordering_key");
+                let explain = statements.of(sql::inspect::EXPLAIN.with("statement", span));
                 let rows = client.rows(&explain, values.or(&claim_values(&settings)))?;
                 let lines =
                     rows.iter().map(|row| row.try_get("QUERY PLAN")).collect::<QueryResult<Vec<_>>>()?;

@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::event::last_error::IN_DOUBT_MARKS;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Capabilities, values};
+use crate::outbox::sql::{self, Capabilities, Statement, values};
 use crate::outbox::table::row_security;
 
 /// This many unfinished events are read from each end of an index.
@@ -179,7 +179,7 @@ impl AlertFacts {
     }
 }
 
-fn strays(outbox: &mut Outbox, statement: &str, rows_max: i64) -> Result<Strays> {
+fn strays(outbox: &mut Outbox, statement: Statement, rows_max: i64) -> Result<Strays> {
     let row = Query::new("looking at the newest events", statement, values![rows_max]).row(outbox)?;
     Strays::read(&row)
 }

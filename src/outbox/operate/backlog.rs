@@ -243,7 +243,7 @@ pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
 
 /// Returns true if the indexes show that every unfinished event is scheduled for later, and that no event is DEAD.
 pub(crate) fn are_all_scheduled(outbox: &mut Outbox) -> Result<bool> {
-    let statement = sql::with_parts(sql::scheduled::ARE_ALL).replace("{counts_attempted}", "true");
+    let statement = sql::scheduled::ARE_ALL.with("counts_attempted", true);
     let query = Query::new("looking for scheduled events", statement, values![]);
     let is_indexed = outbox.capabilities()?.has_due_indexes;
     Ok(is_indexed && query.row(outbox)?.get("are_all")?)

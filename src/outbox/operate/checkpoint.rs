@@ -13,7 +13,7 @@ use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::session::DatabaseSession;
-use crate::outbox::sql::{self, ClientExt, Values, bigint, quoted_replays, quoted_table, values};
+use crate::outbox::sql::{self, ClientExt, Statement, Values, bigint, quoted_replays, quoted_table, values};
 use crate::outbox::table::replays;
 
 const WHAT: &str = "accessing the replay's checkpoint";
@@ -77,7 +77,7 @@ impl CheckpointStore {
         }
         self.renewed = Instant::now();
         lock.call(LOCKING, |client| {
-            client.batch_execute(sql::session::NOW).map_err(|error| failure(LOCKING, &error))
+            client.batch_execute(&sql::session::NOW.text()).map_err(|error| failure(LOCKING, &error))
         })
     }
 
@@ -130,7 +130,7 @@ impl CheckpointStore {
         Ok(())
     }
 
-    fn write(&mut self, statement: &str, parameters: Values<'static>) -> Result<()> {
+    fn write(&mut self, statement: Statement, parameters: Values<'static>) -> Result<()> {
         if self.lock.is_some() {
             // The lock is checked before every write. If it was lost, the checkpoint may now belong to another replay.
             self.keep_lock(Duration::ZERO)?;

@@ -262,13 +262,14 @@ impl Edit<'_> {
         ];
         let parameters = parameters.or(&values![reads_last_error]).or(extra).or(own);
 
-        let statement = match self.action {
+        let mut statement = match self.action {
             Action::Retry => sql::operate::RETRY,
             Action::Skip => sql::operate::SKIP,
             Action::Purge => sql::operate::PURGE,
         };
-        let has_history = filter.statuses.contains(&Status::Published);
-        let statement = if has_history { sql::on_history(statement) } else { statement.into() };
+        if filter.statuses.contains(&Status::Published) {
+            statement = statement.with("changed_rows", sql::parts::CHANGED_HISTORY);
+        }
         let query = Query::new(what, statement, parameters).changing();
         if self.action == Action::Purge { query.deleting() } else { query }
     }

@@ -8,7 +8,7 @@ use super::query::{Fields, Query, read_rows};
 use super::walk::{FilterCursor, Selection};
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, render, values};
+use crate::outbox::sql::{self, values};
 
 /// These columns may hold unreadable values. `list` reads the columns in `LISTED`, and `show` also reads those in
 /// `SHOWN`.
@@ -143,8 +143,8 @@ fn try_columns(
 ) -> Result<Vec<(&'static str, &'static str)>> {
     let mut unreadable = Vec::new();
     for column in columns {
-        let text = render(sql::show::READ_COLUMN, &[("column", column)]);
-        let query = Query::new("reading an event", text, values![id = row]);
+        let statement = sql::show::READ_COLUMN.with("columns", *column);
+        let query = Query::new("reading an event", statement, values![id = row]);
         if let Err(bad) = query.attempt(outbox)? {
             unreadable.push((*column, bad.why));
         }

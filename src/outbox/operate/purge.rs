@@ -6,7 +6,7 @@ use super::filter::Status;
 use super::walk::{FilterCursor, Selection, ids_with};
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{seconds, values};
+use crate::outbox::sql::{Statement, parts, seconds, values};
 
 pub(crate) const PURGE_GRANT: &str =
     "to purge, the role needs these privileges: grant select, delete, update (last_error) on the table";
@@ -17,7 +17,7 @@ pub(crate) fn purge(
     scope: ChangeScope,
     should_continue: ShouldContinue<'_>,
 ) -> Result<Changes> {
-    delete(outbox, purge, "{finished_before}", scope, should_continue)
+    delete(outbox, purge, parts::FINISHED_BEFORE, scope, should_continue)
 }
 
 /// Works like [`purge`] for an age that comes from the setting `retention`, which keeps EXPIRED events for a day at
@@ -28,14 +28,14 @@ pub(crate) fn purge_by_retention(
     scope: ChangeScope,
     should_continue: ShouldContinue<'_>,
 ) -> Result<Changes> {
-    delete(outbox, purge, "{past_retention}", scope, should_continue)
+    delete(outbox, purge, parts::PAST_RETENTION, scope, should_continue)
 }
 
 /// Deletes the selected rows that meet the SQL condition `is_old`.
 fn delete(
     outbox: &mut Outbox,
     purge: &Purge,
-    is_old: &'static str,
+    is_old: Statement,
     scope: ChangeScope,
     should_continue: ShouldContinue<'_>,
 ) -> Result<Changes> {
@@ -49,7 +49,7 @@ fn delete(
         last: Some(scope.last),
         limit: purge.limit,
         applies: Some(is_old),
-        ends: Some("{recent}"),
+        ends: Some(parts::RECENT),
         own: values![age = seconds(purge.finished_before), began = scope.began],
         ..Selection::default()
     };

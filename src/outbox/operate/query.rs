@@ -14,15 +14,15 @@ use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;
 use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::{self, ClientExt, Values, claim_values, values};
+use crate::outbox::sql::{self, ClientExt, Statement, Values, claim_values, values};
 
 /// A statement and its own parameters. The parameters of the shared SQL parts come from the outbox's settings.
 pub(crate) struct Query {
     what: &'static str,
-    text: String,
+    statement: Statement,
     parameters: Values<'static>,
-    /// The statements that run before `text`, in the same transaction.
-    setup: Vec<&'static str>,
+    /// The statements that run before `statement`, in the same transaction.
+    setup: Vec<Statement>,
     keeps_to_index: bool,
     changes: bool,
     deletes: bool,
@@ -44,10 +44,10 @@ pub(crate) struct BadValue {
 impl Query {
     /// Creates a query that only reads, and keeps to its index, as `sql/indexes.sql` describes. `what` names the
     /// operation in error messages.
-    pub(crate) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
+    pub(crate) fn new(what: &'static str, statement: Statement, parameters: Values<'static>) -> Self {
         Self {
             what,
-            text: text.into(),
+            statement,
             parameters,
             setup: Vec::new(),
             keeps_to_index: true,
@@ -58,7 +58,7 @@ impl Query {
     }
 
     /// Makes `setup` run before the query, in the same transaction.
-    pub(super) fn after(mut self, setup: &'static str) -> Self {
+    pub(super) fn after(mut self, setup: Statement) -> Self {
         self.setup.push(setup);
         self
     }
@@ -104,21 +104,20 @@ impl Query {
         let parameters = parameters.or(&claim_values(&outbox.config));
         let mut setup = Vec::new();
         if self.keeps_to_index {
-            setup.push(sql::session::BY_INDEX);
+            setup.push(sql::session::BY_INDEX.text());
         }
-        setup.extend(self.setup);
+        setup.extend(self.setup.iter().map(Statement::text));
 
         let Self { what, changes, deletes, .. } = self;
         outbox.with_session(|pooled| {
-            // Only a replay fetches events through this function, and `max_age` does not apply to a replay.
-            let text = pooled.statements.with(&self.text, &[("over_max_age", "false")]);
+            let text = pooled.statements.of(self.statement.clone());
             let setup = setup.join(";\n");
             let parameters = parameters.clone();
             let undone_if = self.undone_if.clone();
             let run = move |client: &mut postgres::Client| {
                 let rows: Vec<_> = client.rows(&text, parameters)?.into_iter().map(Fields).collect();
                 if undone_if.is_some_and(|test| test(&rows)) {
-                    client.batch_execute(sql::operate::UNDO)?;
+                    client.batch_execute(&sql::operate::UNDO.text())?;
                 }
                 Ok(rows)
             };
@@ -139,10 +138,11 @@ impl Query {
 pub(super) fn read_fact(
     outbox: &mut Outbox,
     what: &'static str,
-    text: &'static str,
+    statement: Statement,
     parameters: Values<'static>,
 ) -> Result<Fields> {
     outbox.with_session(|pooled| {
+        let text = statement.text();
         let parameters = parameters.clone();
         pooled.session.on_connection(what, move |connection| {
             let row = connection.ask_fact(|client| client.row(text, parameters));

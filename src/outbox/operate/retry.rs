@@ -126,8 +126,8 @@ fn selection(retry: &Retry, scope: ChangeScope) -> Option<Selection> {
         finds_erased: true,
         last: Some(scope.last),
         limit: retry.limit,
-        applies: Some("{retryable_or_scheduled}"),
-        note: Some("{retry_note}"),
+        applies: Some(sql::parts::RETRYABLE_OR_SCHEDULED),
+        note: Some(sql::parts::RETRY_NOTE),
         own: values![
             also_due = is_by_id || retry.filter.statuses.contains(&Status::Failed),
             also_scheduled = is_by_id && retry.rate.is_none(),

@@ -16,7 +16,7 @@ use crate::message::secret::has_mark;
 use crate::message::{ERASED, Message, SECRET};
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::StoredBytes;
-use crate::outbox::sql::{self, quoted_table, render, values};
+use crate::outbox::sql::{self, quoted_table, values};
 use crate::outbox::table::definition::column_names;
 use crate::route::RouteTable;
 
@@ -165,8 +165,8 @@ pub(super) fn head(outbox: &mut Outbox, key: String) -> Result<Option<Shown>> {
 
 /// Reads the whole row at once, and tries its columns one by one only if that fails.
 pub(super) fn unreadable(outbox: &mut Outbox, row: i64) -> Result<Vec<(&'static str, &'static str)>> {
-    let text = render(sql::show::READ_COLUMN, &[("column", &column_names().join(", "))]);
-    match Query::new("reading an event", text, values![id = row]).attempt(outbox)? {
+    let statement = sql::show::READ_COLUMN.with("columns", column_names().join(", "));
+    match Query::new("reading an event", statement, values![id = row]).attempt(outbox)? {
         Ok(_) => Ok(Vec::new()),
         Err(_) => list::unreadable(outbox, row),
     }

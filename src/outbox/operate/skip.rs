@@ -13,7 +13,7 @@ use super::named::rows_of;
 use super::walk::{FilterCursor, Match, Note, Selection, ids_with};
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::values;
+use crate::outbox::sql::{parts, values};
 
 impl Skip {
     /// Returns true if a skip has nothing left to do for this event.
@@ -40,8 +40,8 @@ pub(crate) fn skip(
         filter,
         last: Some(scope.last),
         limit: skip.limit,
-        note: (!skip.dry_run).then_some("{skip_note}"),
-        applies: Some("{skippable}"),
+        note: (!skip.dry_run).then_some(parts::SKIP_NOTE),
+        applies: Some(parts::SKIPPABLE),
         own: values![reason],
         ..Selection::default()
     };
@@ -100,7 +100,7 @@ impl Ordered {
             newest: true,
             after: self.highest_id.checked_add(1),
             last: self.lowest_id,
-            applies: Some("{skip_note} is not null"),
+            applies: Some(parts::HAS_SKIP_NOTE),
             // A limit applies here too, because further rows of the range may have begun to match.
             limit: edit.selection.limit.and(Some(self.count)),
             ..edit.selection.clone()

@@ -5,7 +5,7 @@ use super::named::rows_of;
 use super::query::Query;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Values, bigint, render, values};
+use crate::outbox::sql::{self, Filling, Statement, Values, bigint, values};
 
 /// One statement examines at most this many rows, which form a page.
 const PAGE_ROWS: u64 = 5_000;
@@ -32,12 +32,12 @@ pub(super) struct Selection {
     /// If this is true, a page returns all its matches. That saves round trips for a command that locks no row.
     pub(super) has_whole_pages: bool,
     /// An SQL condition that a row must meet in addition to `filter`.
-    pub(super) applies: Option<&'static str>,
+    pub(super) applies: Option<Statement>,
     /// An SQL condition that ends the search early. The search ends at a full page that has no match and whose rows all
     /// meet this condition.
-    pub(super) ends: Option<&'static str>,
+    pub(super) ends: Option<Statement>,
     /// An SQL expression that yields the name of a matching row's [`Note`], or null.
-    pub(super) note: Option<&'static str>,
+    pub(super) note: Option<Statement>,
     pub(super) own: Values<'static>,
 }
 
@@ -163,16 +163,19 @@ impl FilterCursor {
         let Selection { what, filter, newest, applies, ends, note, own, .. } = &self.selection;
         let (beyond, up_to, direction, last) =
             if *newest { ("<", ">=", "desc", "min") } else { (">", "<=", "asc", "max") };
-        let mut words = vec![
-            ("beyond", beyond),
-            ("up_to", up_to),
-            ("direction", direction),
-            ("last", last),
-            ("applies", applies.unwrap_or("true")),
-            ("note", note.unwrap_or("null")),
-            ("ends", ends.unwrap_or("false")),
-        ];
-        words.extend(self.selection.finds_erased.then_some(("page_is_erased", "{is_erased}")));
+        let part_or =
+            |part: &Option<Statement>, usual: &str| part.clone().map_or(usual.into(), Filling::from);
+        let mut page = sql::operate::PAGE
+            .with("beyond", beyond)
+            .with("up_to", up_to)
+            .with("direction", direction)
+            .with("last", last)
+            .with("applies", part_or(applies, "true"))
+            .with("note", part_or(note, "null"))
+            .with("ends", part_or(ends, "false"));
+        if self.selection.finds_erased {
+            page = page.with("page_is_erased", sql::parts::IS_ERASED);
+        }
         // A page of one row always uses the primary key. Reading by the index of keys compares ordering keys, which
         // fails on a damaged key, and such a page must not fail.
         let index = if self.page_rows > 1 { filter.index() } else { PageIndex::Primary };
@@ -184,7 +187,7 @@ impl FilterCursor {
             matches_max = bigint(batch),
             index = index.name()
         ];
-        Query::new(what, render(sql::operate::PAGE, &words), parameters.or(&self.filter).or(own))
+        Query::new(what, page, parameters.or(&self.filter).or(own))
     }
 
     fn advance(&mut self, rows: &[Match], page_last: Option<i64>, page_length: u64, ends: bool) {

@@ -12,7 +12,7 @@ use crate::event::{Identity, Tally};
 use crate::outbox::connect::cause::{Cause, lacks_partition};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::words::is_inside;
-use crate::outbox::sql::{self, Prepared, integer, render, values, with_empty_arrays};
+use crate::outbox::sql::{self, Prepared, integer, values, with_empty_arrays};
 use crate::policy::{self, Settlement};
 
 use super::{RejectedRow, Settle, SettleResult, WHAT, confirms, settle_error};
@@ -71,7 +71,7 @@ impl Settle<'_> {
             return Err(if why.is_transient() { why } else { lost });
         }
 
-        self.execute(sql::claim::BEGIN)?;
+        self.execute(self.statements.of(sql::claim::BEGIN))?;
         let (ids, identities): (Vec<i64>, Vec<Identity>) = rows.into_iter().unzip();
         let age = claimed.elapsed().as_secs_f64();
         let relocked = self.ids(sql::settle::LOCK, values![ids, age, identities])?;
@@ -276,7 +276,7 @@ impl Settle<'_> {
     /// Writes one part within `limit`. The inner error says why the table has rejected the part. The outer error means
     /// that no row is to blame.
     fn write_part(&mut self, part: Part<'_>, limit: Duration) -> Result<Result<Tally>> {
-        self.execute(&begin_part(limit))?;
+        self.execute(begin_part(limit))?;
         // The write uses no prepared statement, because the error of an outdated one would be blamed on the rows.
         let error = match self.write(part, &mut Prepared::default()) {
             Ok(written) => return self.execute(RELEASE_PART).map(|()| Ok(written)),
@@ -297,8 +297,9 @@ impl Settle<'_> {
         // privileges.
         for sql in [self.confirming(), sql::settle::FAILED] {
             // Statements that share a round trip cannot have parameters.
-            let update = format!("{};\n{sql};\n{RELEASE_PART}", begin_part(EMPTY_UPDATE_MAX));
-            if let Err(error) = self.client.batch_execute(&with_empty_arrays(&self.statements.of(&update))) {
+            let update = with_empty_arrays(&self.statements.of(sql));
+            let part = format!("{};\n{update};\n{RELEASE_PART}", begin_part(EMPTY_UPDATE_MAX));
+            if let Err(error) = self.client.batch_execute(&part) {
                 fail_if_table_wide(&self.undo_part(error)?)?;
             }
         }
@@ -320,7 +321,7 @@ impl Settle<'_> {
 
 /// Returns the SQL that opens the savepoint for one write, with `limit` as the statement timeout.
 fn begin_part(limit: Duration) -> String {
-    render(sql::settle::PART, &[("milliseconds", &limit.as_millis().to_string())])
+    sql::settle::PART.with("milliseconds", limit.as_millis().to_string()).text()
 }
 
 /// Fails if `error`, which came from an update of no rows, shows that the table or the server is unusable. An exception

@@ -59,7 +59,7 @@ impl Settle<'_> {
         let retried: Vec<Option<&str>> =
             confirmed.iter().map(|confirm| confirm.version.retried.as_deref()).collect();
         let marks = Vec::from([RETRIED, RESENT].map(|mark| format!("{mark}%")));
-        let select_ids = |settle: &mut Self, sql: &str| {
+        let select_ids = |settle: &mut Self, sql| {
             let ages: Vec<f64> =
                 confirmed.iter().map(|confirm| confirm.since.elapsed().as_secs_f64()).collect();
             let identities: Vec<Identity> =
@@ -67,7 +67,7 @@ impl Settle<'_> {
             settle.ids(sql, values![ids = &ids, retried = &retried, marks = &marks, ages, identities])
         };
 
-        self.execute(sql::claim::BEGIN)?;
+        self.execute(self.statements.of(sql::claim::BEGIN))?;
         let locked = select_ids(self, sql::settle::LATE_LOCK)?;
         let rows: Vec<_> = confirmed
             .iter()

@@ -25,7 +25,7 @@ use super::claim::Claim;
 use super::connect::failure::failure;
 use super::connect::session::PendingCall;
 use super::pool::PooledSession;
-use super::sql::{self, ClientExt, Prepared, Statements, Values, integer, values};
+use super::sql::{self, ClientExt, Prepared, Statement, Statements, Values, integer, values};
 use early::Attempts;
 
 const WHAT: &str = "settling events";
@@ -196,13 +196,13 @@ impl Settle<'_> {
 
     /// Returns the statement for confirmed events, which deletes them if `retention` is zero and otherwise marks them
     /// as PUBLISHED.
-    fn confirming(&self) -> &'static str {
+    fn confirming(&self) -> Statement {
         if self.statements.deletes { sql::settle::DELETED } else { sql::settle::PUBLISHED }
     }
 
     /// Runs a statement that writes outcomes, without preparing it. Returns [`count_written`].
-    fn update(&mut self, sql: &str, parameters: Values<'_>) -> Result<u64, postgres::Error> {
-        count_written(&self.client.rows(&self.statements.of(sql), parameters)?)
+    fn update(&mut self, sql: Statement, parameters: Values<'_>) -> Result<u64, postgres::Error> {
+        count_written(&self.client.rows(self.statements.of(sql), parameters)?)
     }
 
     fn commit(&mut self) -> Result<(), Error> {
@@ -211,13 +211,13 @@ impl Settle<'_> {
             .map_err(|error| failure("committing the events' new statuses", &error))
     }
 
-    fn ids(&mut self, sql: &str, parameters: Values<'_>) -> Result<HashSet<i64>, Error> {
-        let rows = self.client.rows(&self.statements.of(sql), parameters);
+    fn ids(&mut self, sql: Statement, parameters: Values<'_>) -> Result<HashSet<i64>, Error> {
+        let rows = self.client.rows(self.statements.of(sql), parameters);
         rows.and_then(|rows| rows.iter().map(|row| row.try_get("id")).collect()).map_err(settle_error)
     }
 
-    fn execute(&mut self, sql: &str) -> Result<(), Error> {
-        self.client.batch_execute(&self.statements.of(sql)).map_err(settle_error)
+    fn execute(&mut self, sql: impl Into<String>) -> Result<(), Error> {
+        self.client.batch_execute(&sql.into()).map_err(settle_error)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::outbox::claim::{Claim, TestUpdate};
 use crate::outbox::connect::cause::{Cause, lacks_partition};
 use crate::outbox::connect::failure::met_moved_row;
-use crate::outbox::sql::{self, Statements, render, values, with_constant};
+use crate::outbox::sql::{self, Statements, values, with_constant};
 
 use super::fallback::{affects_every_row, rejection};
 use super::{Settle, settle_error};
@@ -95,8 +95,8 @@ impl Settle<'_> {
     fn test_row(&mut self, id: i64, is_strict: bool) -> Result<Option<Rejection>> {
         // The id goes into the SQL text, because statements that share a round trip cannot have parameters.
         let ids = format!("'{{{id}}}'::int8[]");
-        let statement = render(sql::settle::TEST_UPDATE, &[("statement", self.confirming())]);
-        let statement = with_constant(&self.statements.of(&statement), &ids);
+        let statement = sql::settle::TEST_UPDATE.with("statement", self.confirming());
+        let statement = with_constant(&self.statements.of(statement), &ids);
 
         let is_kept =
             |answer: &_| matches!(answer, SimpleQueryMessage::Row(row) if row.try_get("kept").is_ok());

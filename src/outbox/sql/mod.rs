@@ -1,4 +1,4 @@
-//! Provides the statements of `sql/`, and fills in their shared parts and the table's name.
+//! Provides the statements of `sql/`, and the facts about a table that their placeholders need.
 //!
 //! `build.rs` turns a section like this one in `sql/claim.sql` into the constant `claim::FETCH`:
 //! ```sql
@@ -7,7 +7,8 @@
 //! -- $rows_max int4: what the parameter means
 //! select id from {table} where {due} limit $rows_max
 //! ```
-//! A section that begins with `-- part: due` is a shared part. It replaces the placeholder `{due}` in any file.
+//! A section that begins with `-- part: due` is the shared part `parts::DUE`. It replaces the placeholder `{due}` in
+//! any file. `statement.rs` has the rules for placeholders.
 //!
 //! Identifiers must be quoted with the functions of this module. Values are passed as parameters wherever PostgreSQL
 //! allows that. They are filled into the text in SET LOCAL, DDL and DO blocks, and in statements that share a round
@@ -17,7 +18,8 @@
 //! # Adding a statement
 //! Put the statement into the file for its topic in `sql/`, and pass its parameters by name, as in `values![rows_max]`.
 //! A test compares each statement's plan with its header; see `sql/indexes.sql`. If you change a statement of the claim
-//! or the settle, `make poll-sql` rewrites `docs/poll.sql`.
+//! or the settle, `make poll-sql` rewrites `docs/poll.sql`. Fill a placeholder of your own as in
+//! `inspect::PAGE.with("statuses", statuses)`. The forms of a claim's statements belong in `claim/forms.rs`.
 //!
 //! Our names must not hide the user's. In a statement on a user's table, begin the name of each `WITH` query with
 //! `outboxd_`. In a subquery that refers to an outer row, give `{table}` an alias.
@@ -29,6 +31,7 @@
 
 mod named;
 mod prepared;
+mod statement;
 
 use std::time::Duration;
 
@@ -38,8 +41,11 @@ use crate::message::HEADERS_TEXT_MAX;
 pub(super) use crate::text::quote_identifier;
 use crate::text::quote_literal;
 
+#[cfg(any(test, feature = "testing", fuzzing))]
+pub(crate) use named::numbered;
 pub(crate) use named::{ClientExt, Values, columns, from_row, values, with_constant, with_empty_arrays};
 pub(crate) use prepared::{Prepared, Step};
+pub(crate) use statement::{Filling, Fillings, Statement};
 
 include!(concat!(env!("OUT_DIR"), "/topics.rs"));
 
@@ -56,10 +62,6 @@ const TIME_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 60 * 60);
 
 /// PostgreSQL's limit on an identifier, in bytes. The server truncates longer identifiers.
 const IDENTIFIER_MAX: usize = 63;
-
-/// The name and the text of each shared part. A part replaces `{name}` in a statement or in another part. The form
-/// `{name COLUMN}` also replaces `{column}` in the part's text with `COLUMN`.
-const PARTS: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
 
 /// The facts about a table's columns and indexes to which the statements are adapted.
 #[derive(Debug, Clone, Copy)]
@@ -107,12 +109,11 @@ pub(super) enum ChangedRows {
 }
 
 impl ChangedRows {
-    /// Returns the beginning of the part's placeholder.
-    fn part(self) -> &'static str {
+    fn part(self) -> Statement {
         match self {
-            Self::Id => "{rows_by_id ",
-            Self::Ctid => "{rows_by_ctid ",
-            Self::Status => "{rows_by_status ",
+            Self::Id => parts::ROWS_BY_ID,
+            Self::Ctid => parts::ROWS_BY_CTID,
+            Self::Status => parts::ROWS_BY_STATUS,
         }
     }
 }
@@ -145,88 +146,40 @@ pub(crate) struct Statements {
     pub(super) deletes: bool,
     /// True if the server has the setting `transaction_timeout`, which a claim must disable.
     pub(super) has_transaction_timeout: bool,
-    values: Vec<(&'static str, String)>,
+    pub(crate) facts: Fillings,
 }
 
 impl Statements {
     pub(super) fn new(database: &Database, on_dead: OnDead, capabilities: Capabilities) -> Self {
-        let values = vec![
-            ("table", quoted_table(&database.table)),
-            ("replays", quoted_replays(&database.table)),
-            ("holding", holding(on_dead).into()),
-            ("payload_text", capabilities.payload_text.into()),
-            ("last_error_max", capabilities.last_error_max.to_string()),
-            ("loose_ids", capabilities.loose_ids.to_string()),
-            ("has_due_indexes", capabilities.has_due_indexes.to_string()),
-            ("created_at_rounding", seconds(capabilities.created_at_rounding).to_string()),
-            ("last_retried_at_rounding", seconds(capabilities.last_retried_at_rounding).to_string()),
-            ("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string()),
-            ("time_zone", time_zone(database)),
-        ];
-        Self { capabilities, deletes: false, has_transaction_timeout: false, values }
+        let mut facts = Fillings::default()
+            .with("table", quoted_table(&database.table))
+            .with("replays", quoted_replays(&database.table))
+            .with("holding", holding(on_dead))
+            .with("payload_text", capabilities.payload_text)
+            .with("last_error_max", capabilities.last_error_max.to_string())
+            .with("loose_ids", capabilities.loose_ids)
+            .with("has_due_indexes", capabilities.has_due_indexes)
+            .with("changed_rows", capabilities.changed_rows.part())
+            .with("history_rows", capabilities.changed_history.part())
+            .with("created_at_rounding", seconds(capabilities.created_at_rounding).to_string())
+            .with("last_retried_at_rounding", seconds(capabilities.last_retried_at_rounding).to_string())
+            .with("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string())
+            .with("time_zone", time_zone(database));
+        if !capabilities.may_read_headers && capabilities.secret_index != SecretIndex::Used {
+            // A role must need no grant on `headers` as long as the table has had no secret event.
+            facts.add(parts::IS_ERASED.name, false);
+        }
+        Self { capabilities, deletes: false, has_transaction_timeout: false, facts }
     }
 
     pub(super) fn deleting(self, deletes: bool) -> Self {
         Self { deletes, ..self }
     }
 
-    /// Returns the statement with its parts and this table's placeholders filled in.
-    pub(crate) fn of(&self, text: &str) -> String {
-        self.with(text, &[])
+    /// Returns the statement's text for this table.
+    pub(crate) fn of(&self, statement: Statement) -> String {
+        statement.text_with(&[&self.facts])
     }
-
-    /// Works like [`Statements::of`], and also fills in the placeholders in `extra`, which take precedence.
-    pub(crate) fn with(&self, text: &str, extra: &[(&str, &str)]) -> String {
-        let own = self.values.iter().map(|(name, value)| (*name, value.as_str()));
-        let values: Vec<_> = extra.iter().copied().chain(own).collect();
-        let text = text
-            .replace("{changed_rows ", self.capabilities.changed_rows.part())
-            .replace("{changed_history ", self.capabilities.changed_history.part());
-        let mut text = with_parts(&text);
-        if !self.capabilities.may_read_headers && self.capabilities.secret_index != SecretIndex::Used {
-            // A role must need no grant on `headers` as long as the table has had no secret event.
-            text = text.replace(&with_parts("{is_erased}"), "false");
-        }
-        render(&text, &values)
-    }
-}
-
-/// Makes an UPDATE or DELETE find its rows in the way that suits PUBLISHED ones.
-pub(super) fn on_history(statement: &str) -> String {
-    statement.replace("{changed_rows ", "{changed_history ")
-}
-
-/// Returns the statement with its shared parts filled in. Other placeholders are left as they are.
-pub(crate) fn with_parts(statement: &str) -> String {
-    replaced(statement, |placeholder| {
-        let (name, column) = placeholder.split_once(' ').unwrap_or((placeholder, ""));
-        let (_, text) = PARTS.iter().find(|(known, _)| *known == name)?;
-        Some(with_parts(&text.replace("{column}", column)))
-    })
-}
-
-/// Returns the text with each `{name}` replaced by the value of that name.
-pub(crate) fn render(text: &str, values: &[(&str, &str)]) -> String {
-    replaced(text, |name| values.iter().find(|(known, _)| *known == name).map(|(_, value)| *value))
-}
-
-/// Replaces each placeholder for which `value_of` has a value. Replaced text is not scanned again, because a table's
-/// name may itself look like a placeholder.
-fn replaced<T: AsRef<str>>(text: &str, value_of: impl Fn(&str) -> Option<T>) -> String {
-    let mut output = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once('{') {
-        let found = after.split_once('}').and_then(|(name, after)| Some((value_of(name)?, after)));
-        output.push_str(before);
-        if let Some((value, after_placeholder)) = found {
-            output.push_str(value.as_ref());
-            rest = after_placeholder;
-        } else {
-            output.push('{');
-            rest = after;
-        }
-    }
-    output + rest
 }
 
 /// Returns, as a SQL list, the statuses in which an event blocks the later events of its key.
@@ -243,7 +196,7 @@ pub(super) fn without_comments(text: &str) -> String {
 
 /// Returns the SQL that opens a transaction and sets its timeouts. Claims have other settings; see `claim::BEGIN`.
 pub(super) fn limits_begin(database: &Database) -> String {
-    with_parts(session::BEGIN).replace("{time_zone}", &time_zone(database))
+    session::BEGIN.with("time_zone", time_zone(database)).text()
 }
 
 /// Returns the configured time zone as a SQL literal. If none is configured, returns `default`, which selects the
@@ -349,9 +302,8 @@ mod tests {
     fn a_table_name_that_looks_like_a_placeholder_is_not_replaced() {
         let of = |name: &str| {
             let database = Database { table: table(name), ..database(None) };
-            let all = claim::FETCH.to_owned() + status::HAS_DUE;
-            Statements::new(&database, OnDead::Block, Capabilities::default())
-                .with(&all, &[("over_max_age", "false")])
+            let statements = Statements::new(&database, OnDead::Block, Capabilities::default());
+            statements.of(claim::FETCH) + &statements.of(status::HAS_DUE)
         };
         assert!(!of("zz").contains('{') && !of("zz").contains("--"), "{}", of("zz"));
         for odd in ["{time_zone}", "{table}", "{due}{state}"] {
@@ -360,16 +312,14 @@ mod tests {
     }
 
     #[test]
-    fn placeholders_inside_a_filled_in_value_are_not_replaced() {
-        let values = [("a", "{b}{a}"), ("b", "{a"), ("a b", "}")];
-        for (text, expected) in [
-            ("", ""),
-            ("no place", "no place"),
-            ("{a}{b}{a b}", "{b}{a}{a}"),
-            ("'{}' {c} {{a}} {", "'{}' {c} {{b}{a}} {"),
-        ] {
-            assert_eq!(render(text, &values), expected, "{text}");
-        }
+    fn a_part_that_a_caller_has_chosen_reads_no_headers_that_the_role_may_not_read() {
+        let is_erased = |may_read_headers| {
+            let capabilities = Capabilities { may_read_headers, ..Capabilities::default() };
+            let statement = parts::PAGE_IS_ERASED.with("page_is_erased", parts::IS_ERASED);
+            Statements::new(&database(None), OnDead::Block, capabilities).of(statement)
+        };
+        assert_eq!(is_erased(false), "false");
+        assert!(is_erased(true).contains("headers"));
     }
 
     #[test]

@@ -90,7 +90,7 @@ impl<'a> Values<'a> {
 }
 
 /// Numbers the parameters that `build.rs` has marked, and lists their names and types.
-fn numbered(statement: &str) -> (String, Vec<(&str, Type)>) {
+pub(crate) fn numbered(statement: &str) -> (String, Vec<(&str, Type)>) {
     let mut text = String::with_capacity(statement.len());
     let mut parameters = Vec::new();
     let mut pieces = statement.split('\0');
@@ -131,27 +131,36 @@ fn type_named(name: &str) -> Option<Type> {
 }
 
 /// Adds methods for statements with named parameters to a client or a transaction. Each method runs its statement in
-/// one round trip, without preparing it, so that it works through a transaction pooler.
+/// one round trip, without preparing it, so that it works through a transaction pooler. The statement is a
+/// finished text, or a `Statement` that needs no facts.
 pub(crate) trait ClientExt: GenericClient {
-    fn rows(&mut self, statement: &str, values: Values<'_>) -> Result<Vec<Row>, postgres::Error> {
-        let (text, parameters) = values.bind(statement);
+    fn rows(
+        &mut self,
+        statement: impl Into<String>,
+        values: Values<'_>,
+    ) -> Result<Vec<Row>, postgres::Error> {
+        let (text, parameters) = values.bind(&statement.into());
         self.query_typed(&text, &parameters)
     }
 
     /// Runs a statement that must return exactly one row.
-    fn row(&mut self, statement: &str, values: Values<'_>) -> Result<Row, postgres::Error> {
-        let (text, parameters) = values.bind(statement);
+    fn row(&mut self, statement: impl Into<String>, values: Values<'_>) -> Result<Row, postgres::Error> {
+        let (text, parameters) = values.bind(&statement.into());
         self.query_typed_one(&text, &parameters)
     }
 
     /// Runs a statement that must return exactly one row, and returns the row's first column.
-    fn value<T: FromSqlOwned>(&mut self, statement: &str, values: Values<'_>) -> Result<T, postgres::Error> {
+    fn value<T: FromSqlOwned>(
+        &mut self,
+        statement: impl Into<String>,
+        values: Values<'_>,
+    ) -> Result<T, postgres::Error> {
         self.row(statement, values)?.try_get(0)
     }
 
     /// Returns how many rows the statement changed.
-    fn changed(&mut self, statement: &str, values: Values<'_>) -> Result<u64, postgres::Error> {
-        let (text, parameters) = values.bind(statement);
+    fn changed(&mut self, statement: impl Into<String>, values: Values<'_>) -> Result<u64, postgres::Error> {
+        let (text, parameters) = values.bind(&statement.into());
         self.execute_typed(&text, &parameters)
     }
 }

@@ -15,7 +15,7 @@ use postgres::types::{ToSql, Type};
 use postgres::{Client, Row, RowIter, SimpleQueryMessage, SimpleQueryRow, Statement};
 use ulid::Ulid;
 
-use super::{Values, render, session};
+use super::{Values, session};
 
 /// A statement is prepared when its session has run it this many times. Preparing costs a round trip, which is not
 /// worthwhile for a session that takes only a few large claims.
@@ -163,7 +163,7 @@ impl Prepared {
             let (mut name, is_due) = self.count_run(&text, runs_before);
             if is_due {
                 let name = name.insert(new_name(&text, is_explained));
-                statements.push(render(session::PREPARE, &[("name", name), ("statement", &text)]));
+                statements.push(session::PREPARE.with("name", name.as_str()).with("statement", &text).text());
                 new_names.push((hash(&text), name.clone()));
             }
             let statement = name.map_or(text, |name| format!("execute {name}"));

@@ -18,7 +18,7 @@ use crate::error::{Error, Kind, Result, item};
 use crate::outbox::connect::cause::lacks_replica_identity;
 use crate::outbox::connect::connection::Connection;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::{self, ClientExt, quote_identifier, quoted_table, render, values};
+use crate::outbox::sql::{self, ClientExt, quote_identifier, quoted_table, values};
 use crate::text::quote_literal;
 
 /// The column `last_error` must hold at least this many characters, or the relay's marks for possible duplicates may be
@@ -201,7 +201,7 @@ pub(super) fn findings(
         ));
     }
 
-    let update = attempt(connection, "", &render(sql::check::UPDATE, &[("table", &table)]), values![])?;
+    let update = attempt(connection, "", &sql::check::UPDATE.with("table", &table).text(), values![])?;
     let is_about_identity = |error: &postgres::Error| error.as_db_error().is_some_and(lacks_replica_identity);
     if let Some(error) = update.err().filter(is_about_identity) {
         let what = "the table is in a publication but has no usable replica identity, so PostgreSQL rejects \
@@ -220,7 +220,7 @@ pub(super) fn status_default(
     let Some(Column { default: Some(default), base, .. }) = definition.column("status") else {
         return Ok(None);
     };
-    let question = render(sql::check::STATUS, &[("default", default), ("type", base)]);
+    let question = sql::check::STATUS.with("default", default).with("type", base).text();
     let Some(row) = attempt(connection, "", &question, values![])?.unwrap_or_default().pop() else {
         return Ok(None);
     };
@@ -322,7 +322,7 @@ fn fit(column: &Column, write: &Write) -> std::result::Result<Option<String>, Ob
     }
 
     let value = value.map_or("null".into(), quote_literal);
-    Ok(Some(render(sql::check::VALUE, &[("value", &value), ("type", &column.declared)])))
+    Ok(Some(sql::check::VALUE.with("value", &value).with("type", &column.declared).text()))
 }
 
 /// Returns each write that a constraint applies to, with the statement that is true if the constraint rejects it.
@@ -342,7 +342,14 @@ fn trials_of<'a>(
     let with_trial = |write: &'a Write| {
         let nulls = write.row(&columns, |_| "null");
         let samples = write.row(&columns, |column| if column.is_time() { "'now'" } else { "'1'" });
-        (write, render(sql::check::ROW, &[("condition", condition), ("first", &nulls), ("second", &samples)]))
+        (
+            write,
+            sql::check::ROW
+                .with("condition", condition)
+                .with("first", &nulls)
+                .with("second", &samples)
+                .text(),
+        )
     };
     Ok(all.iter().filter(applies).map(with_trial).collect())
 }

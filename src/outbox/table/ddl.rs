@@ -2,7 +2,9 @@
 
 use crate::config::TableName;
 
-use crate::outbox::sql::{self, quote_identifier, quoted_table, render, schema, suffixed, without_comments};
+use crate::outbox::sql::{
+    self, Fillings, Statement, quote_identifier, quoted_table, schema, suffixed, without_comments,
+};
 use crate::text::quote_literal;
 
 /// This SQL creates the table, or adds the columns that an existing table lacks.
@@ -91,18 +93,19 @@ impl Index {
 
 /// Returns the SQL that creates the indexes of a new table, within its transaction.
 pub(super) fn indexes_create(table: &TableName) -> String {
-    named(&INDEXES.replace(" {concurrently}", ""), table)
+    of_schema(&INDEXES.replace(" {concurrently}", ""), table)
 }
 
 /// Returns the SQL that sets the autovacuum parameters of the table, or of each of its partitions.
 pub(super) fn autovacuum(table: &TableName) -> String {
-    let statement = sql::init::UNTUNED.replace("{statement}", &AUTOVACUUM.replace("{table}", "%s"));
-    named(&format!("\n{ABOUT_AUTOVACUUM}{statement}\n"), table)
+    let statement =
+        sql::init::UNTUNED.with("statement", Statement::of_schema(AUTOVACUUM).with("table", "%s"));
+    format!("\n{ABOUT_AUTOVACUUM}{}\n", named(statement, table))
 }
 
 /// Returns the statement that builds one index without blocking writers. It cannot run inside a transaction.
 pub(super) fn index_create(table: &TableName, index: Index) -> String {
-    named(&index_statement(index), table)
+    of_schema(&index_statement(index), table)
 }
 
 /// Returns the part of an index's statement that follows the table name: the columns and the predicate.
@@ -120,7 +123,7 @@ fn index_statement(index: Index) -> String {
 }
 
 pub(super) fn index_drop(table: &TableName, index: Index) -> String {
-    render(sql::init::INDEX_DROP, &[("index", &quoted_index(table, index))])
+    sql::init::INDEX_DROP.with("index", quoted_index(table, index)).text()
 }
 
 /// Returns the quoted name of an index, in the table's schema.
@@ -133,7 +136,7 @@ pub(super) fn schema_create(table: &TableName) -> String {
     let Some(schema) = table.schema.as_deref().map(quote_identifier) else { return String::new() };
     let name = quote_literal(&schema);
     let outer = dollar_quote("do", table);
-    render(sql::init::SCHEMA_CREATE, &[("schema", &schema), ("schema_name", &name), ("outer", &outer)])
+    sql::init::SCHEMA_CREATE.with("schema", &schema).with("schema_name", &name).with("outer", &outer).text()
         + "\n\n"
 }
 
@@ -146,14 +149,12 @@ pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> Str
         return statement(table);
     }
     let statement = statement(&TableName { schema: Some(UNKNOWN.into()), name: table.name.clone() });
-    render(
-        sql::functions::IN_SCHEMA,
-        &[
-            ("statement", &statement.replace('%', "%%").replace(&quote_identifier(UNKNOWN), "%1$s")),
-            ("inner", &dollar_quote("sql", table)),
-            ("table_name", &quote_literal(&quoted_table(table))),
-        ],
-    ) + "\n"
+    sql::functions::IN_SCHEMA
+        .with("statement", statement.replace('%', "%%").replace(&quote_identifier(UNKNOWN), "%1$s"))
+        .with("inner", dollar_quote("sql", table))
+        .with("table_name", quote_literal(&quoted_table(table)))
+        .text()
+        + "\n"
 }
 
 /// Returns the first of the dollar quotes `$word$`, `$word1$`, `$word2$` and so on that does not occur in the table's
@@ -166,16 +167,23 @@ pub(super) fn dollar_quote(word: &str, table: &TableName) -> String {
     quotes.find(|quote| !name.contains(quote.as_str())).unwrap_or_default()
 }
 
-/// Replaces the placeholders in `text` with the names of the table and its indexes.
-pub(super) fn named(text: &str, table: &TableName) -> String {
-    let name = quoted_table(table);
-    let literal = quote_literal(&name);
-    let indexes =
-        Index::ALL.map(|index| (index.placeholder(), quote_identifier(&suffixed(table, index.suffix()))));
-    let mut values =
-        vec![("table", name.as_str()), ("table_name", &literal), ("concurrently", "concurrently")];
-    values.extend(indexes.iter().map(|(placeholder, index)| (placeholder.as_str(), index.as_str())));
-    render(&text.replace("$do$", &dollar_quote("do", table)), &values)
+/// Returns the statement's text, with the names of the table and its indexes filled in.
+pub(super) fn named(statement: Statement, table: &TableName) -> String {
+    let mut facts = Fillings::default()
+        .with("table", quoted_table(table))
+        .with("table_name", quote_literal(&quoted_table(table)))
+        .with("concurrently", "concurrently")
+        .with("outer", dollar_quote("do", table));
+    for index in Index::ALL {
+        facts.add(index.placeholder(), quote_identifier(&suffixed(table, index.suffix())));
+    }
+    statement.text_with(&[&facts])
+}
+
+/// Works like [`named`], for text from the schema files. Released files never change, so they have no placeholder for
+/// their dollar quote.
+pub(super) fn of_schema(text: &str, table: &TableName) -> String {
+    named(Statement::of_schema(text.replace("$do$", &dollar_quote("do", table))), table)
 }
 
 #[cfg(test)]

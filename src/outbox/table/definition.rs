@@ -195,14 +195,14 @@ impl TableDefinition {
     /// Reads the table's columns. Fails if the table exists but lacks a column of an outbox, or has one of the wrong
     /// type.
     pub(crate) fn read(connection: &mut Connection<'_>, table: &TableName) -> Result<Self> {
-        let mut read = |statement: &str| -> QueryResult<Vec<Column>> {
+        let mut read = |statement| -> QueryResult<Vec<Column>> {
             let rows = connection.look_up(statement, values![table = quoted_table(table)])?;
             rows.iter().map(Column::read).collect()
         };
-        let columns = match read(&sql::with_parts(sql::table::COLUMNS)) {
+        let columns = match read(sql::table::COLUMNS) {
             // The role may lack pg_relation_size. It must then assume that the table has secret events.
             Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
-                read(&sql::render(sql::table::COLUMNS, &[("has_had_entries", "true")]))
+                read(sql::table::COLUMNS.with("has_had_entries", true))
             }
             columns => columns,
         };
@@ -320,7 +320,7 @@ pub(super) struct Relation {
 impl Relation {
     pub(super) fn read(client: &mut Client, table: &TableName) -> QueryResult<Self> {
         let row = client.row(
-            &sql::with_parts(sql::table::RELATION),
+            sql::table::RELATION,
             values![
                 table = quoted_table(table),
                 schema = &table.schema,

@@ -32,7 +32,7 @@ fn advice(connection: &mut Connection<'_>, table: &TableName) -> Option<String> 
     if table.schema.is_some() {
         return None;
     }
-    let statement = sql::with_parts(sql::table::IN_OTHER_SCHEMAS);
+    let statement = sql::table::IN_OTHER_SCHEMAS.text();
     let rows = connection.ask("", |client| client.rows(&statement, values![name = &table.name])).ok()?;
     let (first, others) = rows.split_first()?;
     let found = TableName { schema: first.try_get("schema").ok(), name: table.name.clone() };

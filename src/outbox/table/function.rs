@@ -9,7 +9,7 @@ use crate::config::TableName;
 
 use super::ddl::{self, dollar_quote};
 use super::definition::PayloadType;
-use crate::outbox::sql::{self, quoted_table, render, schema, suffixed, with_parts};
+use crate::outbox::sql::{self, Fillings, Statement, parts, quoted_table, schema, suffixed};
 use crate::text::quote_literal;
 
 /// The dollar quote that encloses a function's body in the schema files.
@@ -106,8 +106,10 @@ impl Function {
 
     /// Returns the statement that lets the function write times without a zone in `zone`.
     pub(super) fn set_zone(self, table: &TableName, zone: &str) -> String {
-        let values = [("signature", &*self.signature(table)), ("zone", &quote_literal(zone))];
-        render(sql::functions::SET_ZONE, &values)
+        sql::functions::SET_ZONE
+            .with("signature", self.signature(table))
+            .with("zone", quote_literal(zone))
+            .text()
     }
 
     fn text(self) -> &'static str {
@@ -141,18 +143,15 @@ impl Function {
             Self::AppendBytes => ("bytea", format!("coalesce(payload, (null::{quoted}).payload)")),
             _ => ("text", payload.of_text.into()),
         };
-        render(
-            &text.replace("$name$", &dollar_quote("name", table)),
-            &[
-                ("function", &self.name(table)),
-                ("notify", &self.name(table)),
-                ("trigger", &sql::quote_identifier(&suffixed(table, "notify"))),
-                ("append", &Self::Append.name(table)),
-                ("table", &quoted),
-                ("payload_type", payload_type),
-                ("payload_value", &payload_value),
-            ],
-        )
+        let facts = Fillings::default()
+            .with("function", self.name(table))
+            .with("notify", self.name(table))
+            .with("trigger", sql::quote_identifier(&suffixed(table, "notify")))
+            .with("append", Self::Append.name(table))
+            .with("table", quoted)
+            .with("payload_type", payload_type)
+            .with("payload_value", payload_value);
+        Statement::of_schema(text.replace("$name$", &dollar_quote("name", table))).text_with(&[&facts])
     }
 }
 
@@ -182,52 +181,49 @@ pub(super) fn replacing(
     });
     let mut after = after.to_owned();
     if functions.contains(&Function::Cancel) {
-        after += &checks(&["{close_canceller}"], table);
+        after += &checks(&[parts::CLOSE_CANCELLER], table);
     }
     // The printed SQL has the block for the trigger's function inside the block for the others.
     let outer = dollar_quote(if functions == [Function::Order] { "ordered" } else { "checked" }, table);
-    render(
-        sql::functions::REPLACE,
-        &[
-            ("before", before),
-            ("statement", &statement),
-            ("after", &after),
-            ("outer", &outer),
-            ("schema", &quote_literal(table.schema.as_deref().unwrap_or_default())),
-            ("table_name", &quote_literal(&quoted_table(&bare))),
-            ("signatures", &signatures.collect::<Vec<_>>().join(",\n        ")),
-        ],
-    ) + "\n"
+    sql::functions::REPLACE
+        .with("before", before)
+        .with("statement", &statement)
+        .with("after", &after)
+        .with("outer", &outer)
+        .with("schema", quote_literal(table.schema.as_deref().unwrap_or_default()))
+        .with("table_name", quote_literal(&quoted_table(&bare)))
+        .with("signatures", signatures.collect::<Vec<_>>().join(",\n        "))
+        .text()
+        + "\n"
 }
 
 /// Returns the SQL that creates the trigger which orders the events of a key. The trigger's function must exist.
 pub(super) fn order_trigger(table: &TableName) -> String {
-    let values = [
-        ("outer", &*dollar_quote("checked", table)),
-        ("table_name", &quote_literal(&quoted_table(table))),
-        ("statement", &checks(&["{install_order_trigger}"], table)),
-    ];
-    render(sql::order_trigger::INSTALL, &values)
+    sql::order_trigger::INSTALL
+        .with("outer", dollar_quote("checked", table))
+        .with("table_name", quote_literal(&quoted_table(table)))
+        .with("statement", checks(&[parts::INSTALL_ORDER_TRIGGER], table))
+        .text()
 }
 
 /// Returns the printed SQL for the trigger that orders events, and for the functions with which applications append
 /// and cancel them. It is one statement, so that a function loses its lock only together with the trigger's arrival.
 /// Printing does not connect, so the SQL itself makes the checks that `installed.rs` and `order.rs` make for `init`.
 pub(super) fn printed(table: &TableName, time_zone: Option<&str>) -> String {
-    let refusals = checks(&["{refuse_others}", "{refuse_obstacles}"], table);
-    let installation = checks(&["{install_order_trigger}", "{close_to_triggers}"], table);
+    let refusals = checks(&[parts::REFUSE_OTHERS, parts::REFUSE_OBSTACLES], table);
+    let installation = checks(&[parts::INSTALL_ORDER_TRIGGER, parts::CLOSE_TO_TRIGGERS], table);
     let trigger = replacing(&[Function::Order], table, PayloadType::TEXT, [&refusals, &installation]);
 
-    let mut before = vec!["{refuse_others}", "{require_text}"];
+    let mut before = vec![parts::REFUSE_OTHERS, parts::REQUIRE_TEXT];
     let mut after = String::new();
     if let Some(zone) = time_zone {
         let set_zones = |table: &TableName| {
             [Function::Append, Function::Cancel].map(|it| it.set_zone(table, zone)).join("\n")
         };
         let statement = ddl::in_schema(table, set_zones);
-        after = render(&with_parts("{if_zoneless}"), &[("statement", statement.trim_end())]) + "\n";
+        after = parts::IF_ZONELESS.with("statement", statement.trim_end()).text() + "\n";
     } else {
-        before.push("{require_zone}");
+        before.push(parts::REQUIRE_ZONE);
     }
     let functions = [Function::Append, Function::LockKeys, Function::AppendOrdered, Function::Cancel];
     replacing(&functions, table, PayloadType::TEXT, [&(trigger + &checks(&before, table)), &after])
@@ -235,23 +231,22 @@ pub(super) fn printed(table: &TableName, time_zone: Option<&str>) -> String {
 
 /// Returns the printed SQL for the trigger of `init --notify`, and for the trigger's function.
 pub(super) fn printed_notify(table: &TableName) -> String {
-    let before = checks(&["{refuse_others}"], table);
+    let before = checks(&[parts::REFUSE_OTHERS], table);
     let trigger = ddl::in_schema(table, notify_trigger);
     replacing(&[Function::Notify], table, PayloadType::TEXT, [&before, trigger.trim()])
 }
 
 /// Returns the SQL parts in `statements`, filled in for the block of [`replacing`].
-fn checks(statements: &[&str], table: &TableName) -> String {
+fn checks(statements: &[Statement], table: &TableName) -> String {
     let bare = TableName { schema: None, ..table.clone() };
-    let values = [
-        ("table", &*quoted_table(table)),
-        ("table_name", &quote_literal(&quoted_table(&bare))),
-        ("fingerprints", &FINGERPRINTS.map(quote_literal).join(", ")),
-        ("orderer", &quote_literal(&Function::Order.signature(&bare))),
-        ("canceller", &quote_literal(&Function::Cancel.signature(&bare))),
-        ("reads_newest", "true"),
-    ];
-    render(&with_parts(&statements.join("\n")), &values) + "\n"
+    let facts = Fillings::default()
+        .with("table", quoted_table(table))
+        .with("table_name", quote_literal(&quoted_table(&bare)))
+        .with("fingerprints", FINGERPRINTS.map(quote_literal).join(", "))
+        .with("orderer", quote_literal(&Function::Order.signature(&bare)))
+        .with("canceller", quote_literal(&Function::Cancel.signature(&bare)))
+        .with("reads_newest", true);
+    statements.iter().map(|statement| statement.text_with(&[&facts]) + "\n").collect()
 }
 
 #[cfg(test)]

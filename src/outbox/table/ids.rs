@@ -8,7 +8,7 @@ use crate::error::Kind;
 use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Command, Remedy};
 use crate::outbox::connect::connection::Connection;
-use crate::outbox::sql::{self, quoted_table, render, values};
+use crate::outbox::sql::{self, quoted_table, values};
 
 /// The steps that separate two rows with one id, after `init` has advanced the sequence.
 pub(crate) const RENUMBER: &str = "in one transaction, give new ids (set id = default) to the newer row and then \
@@ -72,9 +72,10 @@ pub(super) fn unfinished_rows(
         return Ok(Vec::new());
     }
     let table = &definition.table;
-    let question = render(sql::table::BAD_IDS, &[("table", &quoted_table(table))]);
+    let question = sql::table::BAD_IDS.with("table", quoted_table(table)).text();
     // An error is ignored here, because another check reports that the role may not read the table.
-    let found = attempt(connection, sql::session::BY_INDEX, &question, values![])?.unwrap_or_default();
+    let found =
+        attempt(connection, &sql::session::BY_INDEX.text(), &question, values![])?.unwrap_or_default();
 
     let mut findings = Vec::new();
     for row in found {

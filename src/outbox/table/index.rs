@@ -36,10 +36,7 @@ pub(super) enum IndexAction {
 /// Returns the optional indexes that the table lacks. An equivalent index with another name counts as present.
 pub(super) fn optional(client: &mut Client, definition: &TableDefinition) -> QueryResult<Vec<Index>> {
     let Some(column) = definition.column("event_id") else { return Ok(Vec::new()) };
-    let row = client.row(
-        &sql::with_parts(sql::table::INDEX_EVENT_ID),
-        values![table = quoted_table(&definition.table)],
-    )?;
+    let row = client.row(sql::table::INDEX_EVENT_ID, values![table = quoted_table(&definition.table)])?;
 
     let mut lacking = Vec::new();
     if !row.try_get::<_, bool>("by_column")? {

@@ -11,7 +11,7 @@ use crate::error::finding::Finding;
 use crate::error::item;
 use crate::error::remedy::{Command, Remedy, ShellCommand};
 use crate::outbox::connect::connection::Connection;
-use crate::outbox::sql::{self, ClientExt, quoted_table, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 
 /// How the body of a function in the database relates to the one that `init` would create.
 #[derive(Clone, PartialEq, Eq)]
@@ -56,7 +56,7 @@ impl Installed {
         let table = &relation.table;
         let signatures = Vec::from_iter(functions.iter().map(|function| function.signature(table)));
         let values = values![signatures, table = quoted_table(table)];
-        let rows = client.rows(&with_parts(sql::functions::STATES), values)?;
+        let rows = client.rows(sql::functions::STATES, values)?;
         let read = |(&function, row)| Self::of(function, row, definition, table, time_zone);
         functions.iter().zip(&rows).map(read).collect()
     }

@@ -50,9 +50,9 @@ fn attempt_in_savepoint(
     statement: &str,
     parameters: Values<'_>,
 ) -> QueryResult<QueryResult<Vec<Row>>> {
-    client.batch_execute(sql::check::BEGIN)?;
+    client.batch_execute(&sql::check::BEGIN.text())?;
     let answer = as_answer(client.rows(statement, parameters))?;
-    client.batch_execute(sql::check::END)?;
+    client.batch_execute(&sql::check::END.text())?;
     Ok(answer)
 }
 

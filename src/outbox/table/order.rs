@@ -13,7 +13,7 @@ use crate::error::remedy::{Command, Remedy};
 use crate::outbox::Outbox;
 use crate::outbox::connect::connection::Connection;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::{self, ClientExt, quoted_table, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 
 /// The state of the trigger that orders a key's events at the commit.
 #[derive(Default)]
@@ -34,7 +34,7 @@ impl Trigger {
             append = Function::Append.signature(&bare)
         ];
         let mut trigger = Self::default();
-        for row in client.rows(&with_parts(sql::order_trigger::STATE), values)? {
+        for row in client.rows(sql::order_trigger::STATE, values)? {
             trigger.is_installed = row.try_get("is_installed")?;
             trigger.append_locks = row.try_get("append_locks")?;
             let Some(cause) = row.try_get::<_, Option<&str>>("cause")? else { continue };
@@ -53,8 +53,7 @@ impl Trigger {
 /// Returns the statement that asks whether recent events have ordering keys. Without `reads_newest`, it reads only
 /// unfinished events.
 pub(super) fn has_keys_sql(table: &TableName, reads_newest: bool) -> String {
-    let statement = with_parts(sql::order_trigger::KEYS_ARE_USED);
-    ddl::named(&statement.replace("{reads_newest}", &reads_newest.to_string()), table)
+    ddl::named(sql::order_trigger::KEYS_ARE_USED.with("reads_newest", reads_newest), table)
 }
 
 /// Returns a finding for each reason why a key can lose its order. They are errors if events have keys.
@@ -77,7 +76,8 @@ pub(super) fn findings(
     if !findings.is_empty() {
         let question = has_keys_sql(table, definition.capabilities().has_id_index);
         // A role that may not read the table sees no keys.
-        let rows = attempt(connection, sql::session::BY_INDEX, &question, values![])?.unwrap_or_default();
+        let rows =
+            attempt(connection, &sql::session::BY_INDEX.text(), &question, values![])?.unwrap_or_default();
         let has_keys = rows.first().map_or(Ok(false), |row| row.try_get(0))?;
         findings = findings.into_iter().map(|finding| finding.fatal_if(has_keys)).collect();
     }

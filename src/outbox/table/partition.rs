@@ -9,7 +9,7 @@ use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::connect::connection::Connection;
-use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 use crate::text::quote_literal;
 
 /// Builds one index without blocking writers, and continues an interrupted build. [`IndexAction::DropIncomplete`]
@@ -28,7 +28,7 @@ pub(super) fn index(
     ];
     let mut done = Vec::new();
     loop {
-        let steps: Vec<String> = client.value(&with_parts(sql::partition::INDEX_STEPS), values.clone())?;
+        let steps: Vec<String> = client.value(sql::partition::INDEX_STEPS, values.clone())?;
         // If the same steps come up a second time, they did not help and the loop ends. The index then stays invalid,
         // which a warning reports.
         if steps.is_empty() || done.contains(&steps) {
@@ -51,7 +51,7 @@ pub(super) fn findings(connection: &mut Connection<'_>, table: &TableName) -> Qu
     let mut plans = String::new();
     for status in ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"] {
         let explain =
-            render(sql::partition::HOLDING, &[("table", &quoted), ("value", &quote_literal(status))]);
+            sql::partition::HOLDING.with("table", &quoted).with("value", quote_literal(status)).text();
         // An error is ignored here, because other checks report a missing privilege or enum label.
         let Some(row) = attempt(connection, "", &explain, values![])?.unwrap_or_default().pop() else {
             continue;
@@ -67,9 +67,8 @@ pub(super) fn findings(connection: &mut Connection<'_>, table: &TableName) -> Qu
         }
     }
 
-    let row = connection.ask("", |client| {
-        client.row(&with_parts(sql::partition::PROBLEMS), values![table = &quoted, plans])
-    })?;
+    let row =
+        connection.ask("", |client| client.row(sql::partition::PROBLEMS, values![table = &quoted, plans]))?;
     if let Some(name) = row.try_get::<_, Option<&str>>("ranged")? {
         let what =
             format!("dropping a range partition, such as {name}, also deletes the unsent events in it");

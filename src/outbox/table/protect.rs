@@ -11,7 +11,7 @@ use crate::error::item;
 use crate::error::remedy::{Command, Remedy};
 use crate::error::{Error, Kind, Result};
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, ClientExt, quoted_table, render, schema, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, Statement, quoted_table, schema, values};
 
 const ABOUT_CLOSING: &str = "\
 -- Default privileges, such as Supabase's, can open a new table to the visitors of a web API. This block closes it.
@@ -23,26 +23,24 @@ const ABOUT_GUARD: &str = "\
 
 /// Returns the SQL that keeps visitors from an outbox that has just been created.
 pub(super) fn close_new_outbox(table: &TableName) -> String {
-    closing(table, "{is_new_outbox}", "")
+    closing(table, sql::parts::IS_NEW_OUTBOX, "")
 }
 
 /// Returns SQL that runs `create`, and takes the visitors' default privileges from `table` if that has created it.
 pub(crate) fn create_closed(table: &TableName, create: &str) -> String {
-    closing(table, "{is_missing}", create)
+    closing(table, sql::parts::IS_MISSING, create)
 }
 
-fn closing(table: &TableName, is_new: &str, statement: &str) -> String {
-    let block = with_parts(&sql::protect::CLOSE.replace("{is_new}", is_new));
-    // The statement is filled in last, because it holds a table's name, which may look like a placeholder.
-    let (before, after) = block.split_once("{statement}").unwrap_or_default();
-    [ABOUT_CLOSING, &ddl::named(before, table), statement, &ddl::named(after, table), "\n"].concat()
+fn closing(table: &TableName, is_new: Statement, statement: &str) -> String {
+    let block = sql::protect::CLOSE.with("is_new", is_new).with("statement", statement);
+    format!("{ABOUT_CLOSING}{}\n", ddl::named(block, table))
 }
 
 /// Returns the SQL that makes a plain DROP TABLE fail. It does nothing for an outbox that is the application's own.
 pub(crate) fn guard(table: &TableName) -> String {
-    let statement = render(schema!("0019_guard"), &[("schema", "%s"), ("row_type", "%s")]);
-    let block = with_parts(sql::protect::GUARD).replace("{statement}", &statement);
-    ddl::named(&format!("{ABOUT_GUARD}{block}\n"), table)
+    let statement = Statement::of_schema(schema!("0019_guard")).with("schema", "%s").with("row_type", "%s");
+    let block = sql::protect::GUARD.with("statement", statement);
+    format!("{ABOUT_GUARD}{}\n", ddl::named(block, table))
 }
 
 /// Returns an error if a migration tool of this database would drop a new `table` in spite of its guard. Prisma can be
@@ -114,7 +112,7 @@ pub(crate) fn open_to_visitors(outbox: &mut Outbox) -> Result<Option<Finding>> {
 
 /// Returns an error if visitors may read, change or delete events, and a warning if they may only append them.
 fn exposed(client: &mut Client, table: &TableName) -> QueryResult<Option<Finding>> {
-    let row = client.row(&with_parts(sql::protect::EXPOSED), values![table = quoted_table(table)])?;
+    let row = client.row(sql::protect::EXPOSED, values![table = quoted_table(table)])?;
     let Some(roles) = row.try_get::<_, Option<&str>>("roles")? else { return Ok(None) };
     let tables: &str = row.try_get("tables")?;
     let is_open: bool = row.try_get("is_open")?;

@@ -7,18 +7,17 @@ use super::{init_command, protect};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
-use crate::outbox::sql::{quoted_table, render, replays_table, schema, with_parts};
+use crate::outbox::sql::{Statement, parts, quoted_table, replays_table, schema};
 use crate::text::quote_literal;
 
 /// Returns the SQL that creates the replays' table beside the outbox `table`, unless it exists.
 pub(crate) fn create(table: &TableName) -> String {
     let replays = replays_table(table);
-    let values = [
-        ("statement", &*render(schema!("0011_replays"), &[("replays", "%s")])),
-        ("table_name", &quote_literal(&quoted_table(table))),
-        ("replays_name", &quote_literal(&replays.name)),
-    ];
-    protect::create_closed(&replays, &render(&with_parts("{replays_create}"), &values))
+    let create = parts::REPLAYS_CREATE
+        .with("statement", Statement::of_schema(schema!("0011_replays")).with("replays", "%s"))
+        .with("table_name", quote_literal(&quoted_table(table)))
+        .with("replays_name", quote_literal(&replays.name));
+    protect::create_closed(&replays, &create.text())
 }
 
 /// Returns the warning that the outbox `table` lacks the replays' table.

@@ -8,7 +8,7 @@ use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::remedy::Command;
 use crate::error::{Kind, Server, item};
-use crate::outbox::sql::{self, ClientExt, quoted_table, render, values};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 
 /// Returns true if the role's policies allow every row for the SQL `commands`. Runs in the caller's transaction.
 pub(crate) fn passes(client: &mut Client, table: &TableName, commands: &[&str]) -> QueryResult<bool> {
@@ -40,7 +40,7 @@ pub(crate) fn hidden_from(
     let Some(policies) = filtering(client, &quoted, commands)? else { return Ok(None) };
     let role: &str = policies.try_get("role")?;
     let fix = Command::Sql(policies.try_get("fix")?);
-    let hides_all = render(sql::row_security::HIDES_ALL, &[("table", &quoted)]);
+    let hides_all = sql::row_security::HIDES_ALL.with("table", &quoted).text();
     let text = |hides| {
         format!(
             "row security {hides} rows of table {table} from role {role}; if only outboxd uses that \
@@ -76,8 +76,8 @@ fn filtering(client: &mut Client, table: &str, commands: &[&str]) -> QueryResult
     let Some(row) = client.rows(sql::row_security::POLICIES, values![table, commands])?.pop() else {
         return Ok(None);
     };
-    let passes =
-        render(sql::row_security::PASSES, &[("policies", row.try_get("condition")?), ("table", table)]);
+    let policies: &str = row.try_get("condition")?;
+    let passes = sql::row_security::PASSES.with("policies", policies).with("table", table).text();
     let allows_all = attempt_in_savepoint(client, &passes, values![])?.is_ok_and(is_true);
     Ok(if allows_all { None } else { Some(row) })
 }

@@ -29,7 +29,7 @@ use crate::outbox::connect::connection::Connection;
 use crate::outbox::connect::failure::{failure, failure_needing};
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::session::DatabaseSession;
-use crate::outbox::sql::{self, ClientExt, SecretIndex, quoted_table, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, SecretIndex, quoted_table, values};
 use crate::shell;
 
 /// The time limit for a whole `init`. It is long because building indexes on a large, busy table is slow.
@@ -94,7 +94,7 @@ pub fn schema_sql(table: &TableName) -> String {
 /// Works like [`schema_sql`], for a table whose timestamps without a zone are in `time_zone`.
 pub(crate) fn schema_sql_in_zone(table: &TableName, time_zone: Option<&str>) -> String {
     let schema = ddl::schema_create(table);
-    let pending = ddl::named(&with_parts(sql::order_trigger::RUN_PENDING), table);
+    let pending = ddl::named(sql::order_trigger::RUN_PENDING, table);
     let table_and_indexes = create_table(table);
     let functions = function::printed(table, time_zone);
     format!(
@@ -106,11 +106,11 @@ pub(crate) fn schema_sql_in_zone(table: &TableName, time_zone: Option<&str>) -> 
 fn create_table(table: &TableName) -> String {
     // The table is closed before it gets its indexes, which show later runs of this SQL that it is no longer new.
     let parts = [
-        ddl::named(ddl::COLUMNS, table),
+        ddl::of_schema(ddl::COLUMNS, table),
         protect::close_new_outbox(table),
         statistics::stop_sql(table),
         protect::guard(table),
-        ddl::named(ddl::VALIDATION, table),
+        ddl::of_schema(ddl::VALIDATION, table),
         replays::create(table),
         ddl::indexes_create(table),
     ];
@@ -316,7 +316,7 @@ impl Init<'_, '_> {
         let pid =
             self.retry_on_lock_timeout(|client| client.row(sql::init::WAIT_LONG, values![])?.try_get("pid"))?;
         let logging = wait::log_blockers(database.clone(), pid);
-        self.retry_on_lock_timeout(|client| client.batch_execute(&ddl::named(ddl::VALIDATION, table)))?;
+        self.retry_on_lock_timeout(|client| client.batch_execute(&ddl::of_schema(ddl::VALIDATION, table)))?;
         if !relation.has_autovacuum {
             // Every new partition lacks the autovacuum parameters. Setting them is optional, so that an application
             // whose role may not do so still starts.
@@ -408,7 +408,7 @@ impl Init<'_, '_> {
                     print,
                 )));
         }
-        self.retry_on_lock_timeout(|client| client.batch_execute(sql::init::BEGIN))?;
+        self.retry_on_lock_timeout(|client| client.batch_execute(&sql::init::BEGIN.text()))?;
 
         let name = quoted_table(self.table);
         let started = Instant::now();
@@ -455,7 +455,7 @@ impl Init<'_, '_> {
 
         let mut changes = Vec::new();
         if !definition.is_complete() {
-            changes.extend([ddl::named(ddl::COLUMNS, table), protect::close_new_outbox(table)]);
+            changes.extend([ddl::of_schema(ddl::COLUMNS, table), protect::close_new_outbox(table)]);
         }
         let Some(sequence) = self.retry_on_lock_timeout(|client| sequence::read(client, table))? else {
             return Ok(changes);

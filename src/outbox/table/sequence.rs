@@ -7,7 +7,7 @@ use super::{QueryResult, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
-use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 
 /// The state of the sequence that generates the table's row ids.
 pub(crate) struct Sequence {
@@ -61,7 +61,7 @@ impl Sequence {
 /// Reads the state of the table's id sequence. Returns `None` if the ids do not come from a rising sequence.
 pub(crate) fn read(client: &mut Client, table: &TableName) -> QueryResult<Option<Sequence>> {
     let table = quoted_table(table);
-    let rows = client.rows(&with_parts(sql::sequence::OF_TABLE), values![table = &table])?;
+    let rows = client.rows(sql::sequence::OF_TABLE, values![table = &table])?;
     let Some(row) = rows.first() else { return Ok(None) };
     let name: String = row.try_get("name")?;
     let is_readable: bool = row.try_get("is_readable")?;
@@ -71,13 +71,16 @@ pub(crate) fn read(client: &mut Client, table: &TableName) -> QueryResult<Option
     let mut behind = None;
     let mut advance = None;
     if is_readable {
-        let behind_sql = render(sql::sequence::BEHIND, &[("sequence", &name), ("table", &table)]);
-        let parts = [("sequence", &*name), ("id_bytes", &id_bytes.to_string()), ("behind", &behind_sql)];
-        let state = client.row(&render(sql::sequence::STATE, &parts), values![])?;
+        let behind_sql = sql::sequence::BEHIND.with("sequence", &name).with("table", &table).text();
+        let question = sql::sequence::STATE
+            .with("sequence", &name)
+            .with("id_bytes", id_bytes.to_string())
+            .with("behind", &behind_sql);
+        let state = client.row(question, values![])?;
         near_end = state.try_get("near_end")?;
         behind = state.try_get("highest")?;
         if state.try_get::<_, Option<bool>>("has_room")? == Some(true) {
-            advance = Some(render(sql::sequence::ADVANCE, &[("behind", &behind_sql), ("table", &table)]));
+            advance = Some(sql::sequence::ADVANCE.with("behind", &behind_sql).with("table", &table).text());
         }
     }
 

@@ -9,7 +9,7 @@ use postgres::Client;
 
 use super::{QueryResult, ddl, wait};
 use crate::config::TableName;
-use crate::outbox::sql::{self, ClientExt, quoted_table, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 
 const ABOUT: &str = "\
 -- This block keeps payloads out of pg_stats, where a secret would outlast its erasing. It rewrites no row.
@@ -28,12 +28,12 @@ pub(super) enum Stopped {
 
 /// Returns the SQL that stops the statistics of the table's payloads, and deletes their samples.
 pub(super) fn stop_sql(table: &TableName) -> String {
-    ddl::named(&format!("{ABOUT}{}\n", with_parts(sql::protect::NO_STATISTICS)), table)
+    format!("{ABOUT}{}\n", ddl::named(sql::protect::NO_STATISTICS, table))
 }
 
 /// Keeps further payloads out of the statistics. This blocks no reader or writer, but may wait for a vacuum.
 pub(super) fn stop_sampling(client: &mut Client, table: &TableName) -> QueryResult<Stopped> {
-    let question = with_parts(sql::protect::HAS_STATISTICS);
+    let question = sql::protect::HAS_STATISTICS.text();
     let before = client.row(&question, values![table = quoted_table(table)])?;
     if !before.try_get("samples_payloads")? {
         return Ok(Stopped::NothingToDo);
@@ -63,7 +63,7 @@ pub(super) fn delete_samples(client: &mut Client, table: &TableName) -> QueryRes
 
 /// Returns false if other transactions have kept the table locked.
 fn try_once(client: &mut Client, table: &TableName) -> QueryResult<bool> {
-    match client.batch_execute(&format!("{};\n{}", sql::init::WAIT_BRIEFLY, stop_sql(table))) {
+    match client.batch_execute(&format!("{};\n{}", sql::init::WAIT_BRIEFLY.text(), stop_sql(table))) {
         Err(error) if wait::was_blocked(&error) => Ok(false),
         done => done.map(|()| true),
     }

@@ -6,7 +6,7 @@ use postgres::error::SqlState;
 
 use super::{QueryResult, attempt};
 use crate::outbox::connect::connection::Connection;
-use crate::outbox::sql::{self, render, values};
+use crate::outbox::sql::{self, values};
 
 /// A set has at most this many trials. A table with many partitions can need thousands, and one that fails costs a
 /// round trip for each trial of its set.
@@ -27,7 +27,7 @@ impl Trials {
         let mut sets = Vec::from_iter(statements.chunks(SET_MAX));
         while let Some(set) = sets.pop() {
             let trials = Vec::from_iter(set.iter().map(|statement| format!("({statement})"))).join(",\n");
-            let question = render(sql::check::SET, &[("trials", &trials)]);
+            let question = sql::check::SET.with("trials", &trials).text();
             match (attempt(connection, "", &question, values![])?, set) {
                 (Ok(rows), _) => {
                     for (&statement, row) in set.iter().zip(rows) {

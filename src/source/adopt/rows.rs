@@ -11,7 +11,7 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::DatabaseSession;
-use crate::outbox::sql::{self, ClientExt, Values, bigint, quoted_table, render, values};
+use crate::outbox::sql::{self, ClientExt, Values, bigint, quoted_table, values};
 use crate::outbox::table::QueryResult;
 
 /// Reading the sample may take this long for all matching tables together. Counting the rows has the same limit.
@@ -95,16 +95,13 @@ pub(super) fn count(
                 row.try_get("examples")?,
             ))
         };
-        let statement = render(
-            sql::adopt::COUNTS,
-            &[
-                ("table", &quoted_table(table)),
-                ("pending", &reader.pending),
-                ("values", &readings),
-                ("examples", &examples),
-                ("column", &age),
-            ],
-        );
+        let statement = sql::adopt::COUNTS
+            .with("table", quoted_table(table))
+            .with("pending", &reader.pending)
+            .with("values", &readings)
+            .with("examples", &examples)
+            .with("row_time", &age)
+            .text();
         let groups: Vec<(Texts, i64, i64, Texts)> =
             reader.rows(&format!("counting the rows of {table}"), statement, values![], read)?;
 
@@ -157,10 +154,11 @@ impl Reader {
         let mut done_left = DONE_MAX;
         for table in tables {
             let read = |row: &Row| Ok((row.try_get("is_pending")?, row.try_get("texts")?));
-            let statement = render(
-                sql::adopt::SAMPLE,
-                &[("table", &quoted_table(table)), ("pending", &self.pending), ("values", &readings)],
-            );
+            let statement = sql::adopt::SAMPLE
+                .with("table", quoted_table(table))
+                .with("pending", &self.pending)
+                .with("values", &readings)
+                .text();
             let limits = values![pending_max = bigint(pending_left), done_max = bigint(done_left)];
             let rows: Vec<(bool, Texts)> = self.rows(&format!("reading {table}"), statement, limits, read)?;
             for (is_pending, texts) in rows {
@@ -204,7 +202,7 @@ impl Reader {
     ) -> Result<Vec<T>> {
         // The timeout is at least 1 ms, because PostgreSQL takes 0 to mean no timeout.
         let milliseconds = self.deadline.saturating_duration_since(Instant::now()).as_millis().max(1);
-        let limits = render(sql::adopt::LIMITS, &[("milliseconds", &milliseconds.to_string())]);
+        let limits = sql::adopt::LIMITS.with("milliseconds", milliseconds.to_string()).text();
         let name = what.to_owned();
         self.session.on_connection(what, move |connection| {
             let rows = connection

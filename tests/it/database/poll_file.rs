@@ -1,10 +1,12 @@
 //! Keeps `docs/poll.sql` equal to the statements that a relay sends, which this test reads from the server's log.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::{env, fs};
 
+use outboxd::testing::sql::{Facts, Form, numbered};
+
 use super::ordinary_day::{Day, IDLE, LIST, LOCK, SEARCH};
-use super::sql_texts::{STATEMENTS, Texts, filled, find, numbered};
+use super::sql_texts::filled;
 use crate::harness::{Pooler, Proc, wait_until};
 use crate::world::DEADLINE;
 
@@ -36,24 +38,6 @@ const HEAD: &str = "\
 /// A line with the values of a statement's parameters begins with this text. Such lines differ from run to run.
 const EXAMPLE: &str = "-- For example: ";
 
-/// The statements with parameters, each with a text that the statements after it in this list lack, and with the parts that
-/// the relay fills in.
-const WITH_PARAMETERS: [(&str, &str, Texts); 4] = [
-    (
-        SEARCH,
-        "claim::search",
-        &[
-            ("claimed", "claim::lock_and_fetch"),
-            ("is_wanted", "{found}"),
-            ("among", "true"),
-            ("is_paused", "false"),
-        ],
-    ),
-    (LOCK, "claim::lock_and_fetch", &[]),
-    ("as claimed (key", "order::unfinished", &[]),
-    (SETTLE, "settle::published", &[("changed_rows", "{rows_by_id {column}}")]),
-];
-
 const SETTLE: &str = "set status = 'PUBLISHED'";
 
 /// The texts of a transaction's round trips.
@@ -77,6 +61,7 @@ fn the_manual_has_the_statements_that_a_poll_sends() {
     let beginning = empty.remove(0);
     assert_eq!([few.remove(0), many.remove(0)], [beginning.as_str(); 2]);
 
+    let table = Facts::of_table(&day.world.settings()).unwrap();
     let mut sent = HEAD.to_owned();
     for (title, statements) in [
         (
@@ -107,7 +92,7 @@ fn the_manual_has_the_statements_that_a_poll_sends() {
         ),
         ("After the broker's confirms, the relay marks the events and commits.", settle),
     ] {
-        let statements = Vec::from_iter(statements.iter().map(|text| with_names(text)));
+        let statements = Vec::from_iter(statements.iter().map(|text| with_names(text, &table)));
         sent += &format!("\n\n-- ==== {title}\n\n{}\n", statements.join("\n\n"));
     }
     if without_examples(&sent) != without_examples(&fs::read_to_string(PATH).unwrap_or_default()) {
@@ -128,24 +113,21 @@ fn idle_poll(day: &Day, is_first: bool) -> Transaction {
     })
 }
 
-/// Replaces the numbers of the parameters with their names, which come in the same order in the statement's source.
-fn with_names(sent: &str) -> String {
-    let Some((statement, _)) = sent.split_once(EXAMPLE) else { return sent.into() };
-    let (_, name, parts) = WITH_PARAMETERS.iter().find(|(text, ..)| sent.contains(text)).unwrap();
-    let parts = [*parts, &[("lock", "claim::lock_wanted")]].concat();
-    let source = filled(find(STATEMENTS, name).unwrap().1, "claim", &parts).text;
-    let (_, parameters) = numbered(&source);
-    assert_eq!(statement.matches('$').count(), parameters.len(), "{name}: {parameters:?}\n{sent}");
+/// Replaces the numbers of the parameters with their names. The statement must be one that the tests of plans run.
+fn with_names(sent: &str, table: &Facts) -> String {
+    let Some((statement, _)) = sent.split_once(&format!(";\n{EXAMPLE}")) else { return sent.into() };
+    let forms = Form::locking().into_iter().chain(["order::unfinished", "settle::published"].map(Form::of));
+    let mut texts = forms.map(|form| form.text(&[table]).unwrap().sql);
+    let source = texts.find(|text| numbered(text).0 == statement);
+    let source = source.unwrap_or_else(|| panic!("no form has this text:\n{statement}"));
 
-    let mut names = BTreeMap::new();
-    for (rest, (name, _)) in statement.split('$').skip(1).zip(parameters) {
-        let number: u32 = String::from_iter(rest.chars().take_while(char::is_ascii_digit)).parse().unwrap();
-        assert_eq!(*names.entry(number).or_insert(name), name, "{sent}");
-        assert!(HEAD.contains(&format!("${name}")), "the file's head does not explain ${name}");
-    }
+    let mut named = sent.to_owned();
     // The highest number goes first, because $1 is also the beginning of $10.
-    let replace = |text: String, (number, name)| text.replace(&format!("${number}"), &format!("${name}"));
-    names.into_iter().rev().fold(sent.into(), replace)
+    for (index, (name, _)) in numbered(&source).1.into_iter().enumerate().rev() {
+        assert!(HEAD.contains(&format!("${name}")), "the file's head does not explain ${name}");
+        named = named.replace(&format!("${}", index + 1), &format!("${name}"));
+    }
+    named
 }
 
 /// Writes `count` events with the ordering key `key`, and returns a poll's first claim whose text is wanted. After a slow
@@ -202,7 +184,7 @@ fn transactions(log: &str) -> Vec<Transaction> {
 
 /// Returns true for the test update, and for the statements that keep a long claim open.
 fn is_occasional(text: &str) -> bool {
-    let keeps_open = |name| STATEMENTS.contains(&(name, text));
+    let keeps_open = |name| filled(name, &[]) == text;
     text.starts_with("savepoint") || keeps_open("claim::touch") || keeps_open("claim::blocks_migration")
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::idle::{SETTINGS, wait_for_round_trips};
 use super::ordinary_day::{Day, LIST, SEARCH};
-use super::sql_texts::{STATEMENTS, filled, find};
+use super::sql_texts::filled;
 use crate::events::clocks::zone_before_the_end_of_summer_time;
 use crate::harness::wait_until;
 use crate::monitoring::{address, get};
@@ -62,9 +62,8 @@ fn without_the_index_by_due_time_no_poll_asks_a_question_that_needs_it() {
 /// Returns what the questions for few and for many scheduled events answer.
 fn answers(world: &mut World, counts_attempted: &'static str) -> [bool; 2] {
     ["idle::could_be_due_among_few", "idle::could_be_due_among_many"].map(|name| {
-        let question =
-            filled(find(STATEMENTS, name).unwrap().1, "idle", &[("counts_attempted", counts_attempted)]);
-        world.client.execute(&question.text, &[]).unwrap() > 0
+        let question = filled(name, &[("counts_attempted", counts_attempted)]);
+        world.client.execute(&question, &[]).unwrap() > 0
     })
 }
 
@@ -122,7 +121,7 @@ fn the_questions_find_a_back_off_that_has_ended_when_summer_time_is_about_to_end
 #[test]
 fn all_events_count_as_scheduled_only_if_there_is_one() {
     let mut world = World::new();
-    let question = filled(find(STATEMENTS, "scheduled::are_all").unwrap().1, "scheduled", &[]).text;
+    let question = filled("scheduled::are_all", &[]);
     let are_all = |world: &mut World| world.client.query_one(&question, &[]).unwrap().get::<_, bool>(0);
     assert!(!are_all(&mut world));
     schedule(&mut world, "t", 1);

@@ -10,8 +10,8 @@ const UNBOUNDED: &str = "{key_has_short_lived}";
 const BOUNDED: &str = "{key_has_later_short_lived}";
 
 /// Returns whether the `part` finds a short-lived event for the event in `row`.
-fn finds(world: &mut World, part: &str, row: i64) -> bool {
-    let condition = filled(part, "due", &[]).text.replace("\0life_min float8\0", "600");
+fn finds(world: &mut World, part: &'static str, row: i64) -> bool {
+    let condition = filled(part, &[]).replace("\0life_min float8\0", "600");
     world
         .client
         .query_one(&format!("select {condition} from event_outbox where id = {row}"), &[])

@@ -1,19 +1,23 @@
 //! The statements of `sql/` as texts that a server accepts, with a sample for each placeholder that the code fills in.
 
-pub type Texts = &'static [(&'static str, &'static str)];
+use std::collections::BTreeSet;
 
-pub const STATEMENTS: Texts = include!(concat!(env!("OUT_DIR"), "/statements.rs"));
-const PARTS: Texts = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
+use outboxd::testing::sql::{self, Facts, Form};
+
+pub type Texts = &'static [(&'static str, &'static str)];
 
 /// A sample for each placeholder that the code fills in. `topic::name` stands for that statement. A key may begin with
 /// `topic.`, and then holds for that topic only.
 const SAMPLES: Texts = &[
     ("adopt.examples", "min(min(status)) over ()"),
     ("adopt.pending", "true"),
+    ("adopt.row_time", "created_at"),
     ("adopt.values", "status"),
+    ("after", ""),
     ("among", "{among_due}"),
     ("append", "outbox_append"),
     ("applies", "{retryable_or_scheduled} and {skippable}"),
+    ("before", ""),
     ("behind", "sequence::behind"),
     ("beyond", ">"),
     ("changed_rows", "{rows_by_ctid {column}}"),
@@ -21,8 +25,7 @@ const SAMPLES: Texts = &[
     ("canceller", "'outbox_cancel(text)'"),
     ("channel", "outboxd"),
     ("claim_max_idle_ms", "1"),
-    ("claimed", "select from event_outbox where {found}"),
-    ("column", "payload"),
+    ("columns", "payload"),
     ("condition", "n > 0"),
     ("counts_attempted", "true"),
     ("created_at_rounding", "0.5"),
@@ -35,36 +38,33 @@ const SAMPLES: Texts = &[
     ("function", "outbox_lock_keys"),
     ("functions.statement", "select"),
     ("has_due_indexes", "true"),
-    ("head", "claim::head_in_table"),
     ("holding", "'WAITING'"),
     ("id_bytes", "8"),
     ("index", "event_outbox_keys"),
     ("inner", "$inner$"),
     ("is_new", "{is_new_outbox}"),
-    ("is_paused", "{paused} and {due_unless_paused}"),
     ("is_wanted", "{in_range}"),
     ("last", "max"),
     ("last_error_max", "100"),
     ("last_retried_at_rounding", "0.5"),
-    ("lock", "claim::newest"),
     ("loose_ids", "true"),
     ("milliseconds", "1"),
     ("name", "prepared"),
     ("note", "coalesce({retry_note}, {skip_note})"),
     ("order_trigger.statement", "null;"),
     ("outer", "$outer$"),
-    ("over_max_age", "false"),
     ("payload_text", "payload"),
     ("payload_type", "text"),
     ("policies", "id > 0"),
     ("reads_newest", "true"),
     ("replays", "event_outbox_replays"),
     ("schema", "app"),
+    ("schema_name", "'app'"),
     ("second", "2"),
     ("sequence", "event_outbox_id_seq"),
     ("session.statement", "select"),
     ("signature", "outbox_append"),
-    ("span", "claim::span_by_id"),
+    ("signatures", "'outbox_append'"),
     ("source.access_mode", "read write"),
     ("source.assigned_columns", "fail_count"),
     ("source.available_at", "available_at"),
@@ -109,7 +109,7 @@ const SAMPLES: Texts = &[
     ("source.with_assigned", "1 as fail_count"),
     ("source.with_generated", "fail_count"),
     ("source.written_at", "created_at"),
-    ("span_key", "ordering_key"),
+    ("span_key", "{real_key}"),
     ("statement", "claim::span_by_id"),
     ("statuses", "'DEAD'"),
     ("table", "event_outbox"),
@@ -123,54 +123,31 @@ const SAMPLES: Texts = &[
     ("zone", "'UTC'"),
 ];
 
-/// A statement whose placeholders are filled in.
-#[derive(Default)]
-pub struct Filled {
-    /// Each parameter stands in this text as its name and type between two NUL characters.
-    pub text: String,
-    /// The names of the parts and statements that were filled in.
-    pub sections: Vec<&'static str>,
-}
-
-/// Fills in the placeholders of a text from the file `topic`. The samples in `own` take precedence over the usual ones.
-pub fn filled(text: &str, topic: &str, own: &[(&'static str, &'static str)]) -> Filled {
+/// Returns the samples for the statements of the file `topic`.
+pub fn samples(topic: &str) -> Facts {
     // The statements of survey.sql have the placeholders of source.sql.
-    let topic = topic.replace("survey", "source");
-    let mut whole = Filled::default();
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once('{') {
-        whole.text += before;
-        let (placeholder, after_placeholder) = after.split_once('}').unwrap_or_default();
-        let (name, column) = placeholder.split_once(' ').unwrap_or((placeholder, ""));
-        let sample = find(own, name).or(find(SAMPLES, &format!("{topic}.{name}")));
-        let Some(entry) = sample.or(find(PARTS, name)).or(find(SAMPLES, name)) else {
-            whole.text += "{";
-            rest = after;
-            continue;
-        };
-        let (section, value) = find(STATEMENTS, entry.1).unwrap_or(entry);
-        let inner = filled(&value.replace("{column}", column), &topic, own);
-        whole.text += &inner.text;
-        whole.sections.push(section);
-        whole.sections.extend(inner.sections);
-        rest = after_placeholder;
-    }
-    whole.text += rest;
-    whole
+    let prefix = format!("{}.", topic.replace("survey", "source"));
+    let of_topic = SAMPLES.iter().filter_map(|(key, sample)| Some((key.strip_prefix(&prefix)?, *sample)));
+    Facts::of_samples(&Vec::from_iter(of_topic.chain(SAMPLES.iter().copied())))
 }
 
-/// Numbers the parameters of a command, and returns the name and the type of each.
-pub fn numbered(command: &str) -> (String, Vec<(&str, &str)>) {
-    let (mut sql, mut parameters) = (String::new(), Vec::new());
-    for (place, piece) in command.split('\0').enumerate() {
-        if place % 2 == 0 {
-            sql += piece;
-        } else {
-            parameters.push(piece.split_once(' ').unwrap());
-            sql += &format!("${}", parameters.len());
-        }
-    }
-    (sql, parameters)
+/// Returns the text of the statement with this name, or of this SQL with placeholders. The samples in `own` take
+/// precedence over the usual ones.
+pub fn filled(name_or_sql: &'static str, own: &[(&'static str, &'static str)]) -> String {
+    let facts = [&Facts::of_samples(own), &samples(topic(name_or_sql))];
+    Form::of(name_or_sql).text(&facts).unwrap_or_else(|bug| panic!("{bug}: add a sample to sql_texts.rs")).sql
+}
+
+/// Returns the names of the statements, without those that a claim sends only in one of its locking forms.
+pub fn beside_locking_forms() -> impl Iterator<Item = &'static str> {
+    let forms = Form::locking().into_iter().flat_map(|form| form.with_choices());
+    let facts = samples("claim");
+    let sections = BTreeSet::from_iter(forms.flat_map(|form| form.text(&[&facts]).unwrap().sections));
+    sql::names().filter(move |name| !sections.contains(name))
+}
+
+pub fn topic(name: &str) -> &str {
+    name.split_once("::").map_or("", |(topic, _)| topic)
 }
 
 pub fn find<'a>(texts: &[(&'a str, &'a str)], name: &str) -> Option<(&'a str, &'a str)> {

@@ -6,9 +6,9 @@ mod destination;
 use std::collections::BTreeSet;
 
 use outboxd::event::Event;
-use outboxd::postgres::types::Type;
+use outboxd::testing::sql::{Facts, Form, numbered};
 
-use super::sql_texts::{STATEMENTS, filled, numbered};
+use super::sql_texts::{beside_locking_forms, filled, samples};
 use crate::world::World;
 use destination::DestinationText;
 
@@ -16,16 +16,15 @@ use destination::DestinationText;
 const TABLE: &str = "<table>";
 
 /// Returns the name and the text of each statement, in which only [`TABLE`] remains to be replaced.
-fn texts() -> impl Iterator<Item = (&'static str, String)> {
-    let (_, search) = STATEMENTS.iter().find(|(name, _)| *name == "claim::search").unwrap();
-    STATEMENTS.iter().map(move |&(name, text)| {
-        let text = match name {
-            // These lateral subqueries refer to a row of `search`, so they are prepared in their place there.
-            "claim::head_in_table" | "claim::head_in_span" => &search.replace("{head}", text),
-            _ => text,
-        };
-        (name, filled(text, name.split_once("::").unwrap().0, &[("table", TABLE), ("source", TABLE)]).text)
-    })
+fn texts() -> impl Iterator<Item = (String, String)> {
+    let tables = [("table", TABLE), ("source", TABLE)];
+    let mut texts = Vec::from_iter(beside_locking_forms().map(|name| (name.into(), filled(name, &tables))));
+    for form in Form::locking().iter().flat_map(Form::with_choices).filter(|form| form.is_in_sample) {
+        let text = form.text(&[&Facts::of_samples(&tables), &samples("claim")]).unwrap();
+        texts.push((form.description().into(), text.sql));
+    }
+    assert!(texts.len() > 100);
+    texts.into_iter()
 }
 
 /// Returns the word before each occurrence of `mark`, unless the word begins with our prefix.
@@ -42,11 +41,7 @@ fn refusal(world: &mut World, text: &str, table: &str) -> Option<String> {
     let commands = if text.starts_with("do ") { vec![&*text] } else { text.split(";\n").collect() };
     for command in commands {
         let (sql, parameters) = numbered(command);
-        let mut types = Vec::new();
-        for (_, kind) in parameters {
-            let oid = world.client.query_one("select $1::text::regtype::oid", &[&kind]).unwrap().get(0);
-            types.push(Type::from_oid(oid).unwrap());
-        }
+        let types = Vec::from_iter(parameters.into_iter().map(|(_, kind)| kind));
         match world.client.prepare_typed(&sql, &types) {
             Ok(prepared) => assert_eq!(prepared.params(), types, "{sql}"),
             Err(error) => return Some(error.as_db_error().unwrap().to_string()),
@@ -66,8 +61,7 @@ fn the_server_prepares_every_statement_with_its_declared_parameters() {
     for (name, text) in texts() {
         refused.extend(refusal(&mut world, &text, "event_outbox").map(|error| format!("{name}: {error}")));
     }
-    assert!(STATEMENTS.len() > 100);
-    assert!(refused.is_empty(), "a new placeholder needs a sample in sql_texts.rs: {refused:#?}");
+    assert!(refused.is_empty(), "{refused:#?}");
 }
 
 #[test]
@@ -127,7 +121,7 @@ fn the_server_and_the_relay_build_the_same_text_for_a_destination() {
     let keys = || keys.map(Some).into_iter().chain([None]);
     let sql = format!(
         "select {} from (select 'order.paid' as event_type, $1::text, $2::text, $3::text) as row (event_type, exchange, routing_key, ordering_key)",
-        filled("{destination}", "claim", &[]).text
+        filled("{destination}", &[])
     );
     let statement = world.client.prepare(&sql).unwrap();
     // A claim fetches at most 256 characters of each text.

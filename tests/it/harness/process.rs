@@ -184,6 +184,10 @@ impl Drop for Proc {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
+        // A debug build panics at such a bug. A release build only logs it, and may go on as after any other error.
+        let bug =
+            [&self.stdout, &self.stderr].into_iter().find_map(|output| output.line_with("outboxd has a bug"));
+        assert!(bug.is_none() || std::thread::panicking(), "{}", bug.unwrap_or_default());
     }
 }
 

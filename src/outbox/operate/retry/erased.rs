@@ -7,6 +7,7 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::operate::filter::{Filter, Reference};
 use crate::outbox::operate::walk::{FilterCursor, Selection};
+use crate::outbox::sql::parts;
 
 /// Returns those of the `rows` whose payload has been erased.
 pub(crate) fn erased_among(
@@ -24,7 +25,7 @@ pub(crate) fn erased_among(
         what: "looking for erased events",
         filter: Filter { events, ..Filter::default() },
         finds_erased: true,
-        applies: Some("is_erased"),
+        applies: Some(parts::ERASED_IN_PAGE),
         ..Selection::default()
     };
     // The filter has no age, so the search needs no time.

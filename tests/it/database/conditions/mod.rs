@@ -8,7 +8,7 @@ mod settles;
 
 use postgres::Client;
 
-use super::sql_texts::{STATEMENTS, Texts, filled, find};
+use super::sql_texts::{Texts, filled, find};
 use crate::harness::{Database, Servers};
 use crate::world::init;
 
@@ -91,18 +91,17 @@ const USUAL: Texts = &[
 ];
 
 /// Returns a statement of `sql/` with values in place of its parameters. `own` takes precedence over [`USUAL`].
-pub fn statement(name: &str, own: Texts) -> String {
-    let ((_, text), (topic, _)) = (find(STATEMENTS, name).unwrap(), name.split_once("::").unwrap());
+pub fn statement(name: &'static str, own: Texts) -> String {
     let samples = [own, USUAL].concat();
     let mut sql = String::new();
-    for (place, piece) in filled(text, topic, &samples).text.split('\0').enumerate() {
+    for (place, piece) in filled(name, &samples).split('\0').enumerate() {
         if place % 2 == 0 {
             sql += piece;
         } else {
             let (parameter, kind) = piece.split_once(' ').unwrap();
             let (_, value) = find(&samples, &format!("${parameter}"))
                 .unwrap_or_else(|| panic!("{parameter} needs a value"));
-            sql += &format!("({}::{kind})", filled(value, topic, &samples).text);
+            sql += &format!("({}::{kind})", filled(value, &samples));
         }
     }
     sql
@@ -153,7 +152,7 @@ impl Table {
     }
 
     /// Each case has the rows, and the expected values of `aggregates` over the statement's result.
-    fn assert_results(&mut self, name: &str, own: Texts, aggregates: &str, cases: &[(&str, &str)]) {
+    fn assert_results(&mut self, name: &'static str, own: Texts, aggregates: &str, cases: &[(&str, &str)]) {
         for (rows, expected) in cases {
             self.write(rows);
             assert_eq!(self.read(aggregates, &statement(name, own)), *expected, "{name} on {rows}");
@@ -161,7 +160,7 @@ impl Table {
     }
 
     /// Each case has the rows, and the ids that the statement must return.
-    fn assert_ids(&mut self, name: &str, own: Texts, cases: &[(&str, &str)]) {
+    fn assert_ids(&mut self, name: &'static str, own: Texts, cases: &[(&str, &str)]) {
         self.assert_results(name, own, "array_agg(id)", cases);
     }
 }

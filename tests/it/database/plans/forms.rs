@@ -1,12 +1,16 @@
-//! Lists the statements on the outbox, in each form in which the code runs them. A statement is found by its text, so a new
-//! one is tested without being named here.
+//! Lists the statements on the outbox, in each form in which the code runs them. The product builds each text, with the
+//! facts that it has read from the table. A statement is found by its text, and a claim's forms come from
+//! `src/outbox/claim/forms.rs`, so a new one is tested without being named here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 
-use super::cases::{Case, OtherIndexes, Table};
+use outboxd::config::OnDead;
+use outboxd::testing::sql::{self, Facts, numbered};
+
 use super::headers::{PRIMARY_KEY, indexes_of};
-use crate::database::sql_texts::{STATEMENTS, Texts, filled, find, numbered};
+use crate::database::sql_texts::{self, Texts, beside_locking_forms, find, topic};
+use crate::harness::Database;
 
 /// These statements name the outbox, and have no plan that must use an index.
 const EXEMPT: Texts = &[
@@ -14,7 +18,6 @@ const EXEMPT: Texts = &[
     ("adopt::sample", "reads another table"),
     ("check::update", "is only planned"),
     ("claim::begin", "is only planned"),
-    ("claim::head_in_table", "is tested as a part of claim::search"),
     ("durability::set_logged", "is only printed"),
     ("inspect::explain", "is only planned"),
     ("partition::holding", "is only planned"),
@@ -32,37 +35,19 @@ const EXEMPT: Texts = &[
 
 /// The samples that make a statement run as in the product, where those of `sql_texts.rs` only make it valid.
 const SAMPLES: Texts = &[
-    ("among", "true"),
     ("applies", "true"),
     ("batch", "(select jsonb_agg({row_version}) from orders)"),
-    ("claim_max_idle_ms", "0"),
-    ("claimed", "claim::lock_and_fetch"),
-    ("holding", "'WAITING', 'FAILED', 'DEAD'"),
-    ("is_paused", "false"),
-    ("lock", "claim::lock_wanted"),
     ("source", "orders"),
     ("statement", "select"),
 ];
 
-const BY_ID: (&str, &str) = ("changed_rows", "{rows_by_id {column}}");
+const OF_HISTORY: (&str, &str) = ("changed_rows", "{changed_history {column}}");
 const PUBLISHED_IDS: (&str, &str) =
     ("$ids", "'{2001,2002,2003,2004,2005,2006,2007,2008,2009,2010,2011,2012}'");
 
-/// The forms of the statements that have several, each as its samples. A sample whose name begins with `$` is the value of
-/// a parameter.
+/// The forms of the commands' statements that have several, each as its samples. A sample whose name begins with `$` is
+/// the value of a parameter.
 const FORMS: &[(&str, Texts)] = &[
-    ("claim::lock_wanted", &[("is_wanted", "{in_range}")]),
-    ("claim::lock_wanted", &[("is_wanted", "{among_due}")]),
-    ("claim::search", &[("is_wanted", "{found}")]),
-    ("claim::search", &[("is_wanted", "{found}"), ("key_has_short_lived", "{key_has_later_short_lived}")]),
-    ("claim::search", &[("is_wanted", "{found}"), ("among", "{among_due}")]),
-    ("claim::search", &[("is_wanted", "{found}"), ("is_paused", "{paused}")]),
-    ("claim::search", &[("is_wanted", "{found}"), ("holding", "'WAITING', 'FAILED'")]),
-    ("claim::search", &[("is_wanted", "{found}"), ("span", "claim::span_by_due_time")]),
-    (
-        "claim::search",
-        &[("is_wanted", "{found}"), ("span", "claim::span_of_heads"), ("head", "claim::head_in_span")],
-    ),
     ("inspect::kinds", &[("statuses", "'WAITING', 'FAILED'")]),
     ("inspect::kinds", &[("statuses", "'DEAD'")]),
     ("inspect::page", &[("statuses", "'WAITING', 'FAILED'")]),
@@ -73,8 +58,8 @@ const FORMS: &[(&str, Texts)] = &[
     ("operate::page", &[("$index", "'refused'"), ("$ids", "null")]),
     ("operate::page", &[("$index", "'keys'"), ("$ids", "null")]),
     ("operate::page", &[("$index", "'keys'"), ("$ids", "null"), ("beyond", "<"), ("direction", "desc")]),
-    ("operate::purge", &[("$statuses", "'{PUBLISHED,EXPIRED,SKIPPED}'"), PUBLISHED_IDS]),
-    ("operate::retry", &[("$statuses", "'{PUBLISHED}'"), PUBLISHED_IDS]),
+    ("operate::purge", &[("$statuses", "'{PUBLISHED,EXPIRED,SKIPPED}'"), PUBLISHED_IDS, OF_HISTORY]),
+    ("operate::retry", &[("$statuses", "'{PUBLISHED}'"), PUBLISHED_IDS, OF_HISTORY]),
     ("operate::retry", &[("$statuses", "'{FAILED,DEAD}'"), ("$ids", "'{6071,6072,6171}'")]),
     ("status::backlog", &[("$rows_max", "20")]),
     ("status::backlog", &[("$rows_max", "null")]),
@@ -95,14 +80,28 @@ const PARAMETERS: Texts = &[
     ("$locked", "'{2,2,2}'"),
     ("$fail_counts", "'{1,1,1,1,1,1,1,1,1,1,1,1}'"),
     ("$max_age", "86400"),
+    ("$paused", "array['sms']"),
     ("$rows", "array[concat_ws(' ', '(0,1)', 'orders'::regclass::oid)]"),
     ("$sent_before", "'{event-5,event-6072}'"),
     ("$statuses", "'{WAITING,FAILED}'"),
     ("$table", "'event_outbox'"),
 ];
 
+/// The name of the outbox, as the product quotes it.
+const OUTBOX: &str = "\"event_outbox\"";
+
+/// Says which forms of a claim's statements a test runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Claims {
+    /// The forms have each choice, but not each combination of choices.
+    Sample,
+    All,
+}
+
 pub struct Form {
-    pub name: &'static str,
+    description: String,
+    /// The names of the statement, and of the statements and parts in it.
+    pub sections: Vec<&'static str>,
     samples: Texts,
     /// The statement with numbered parameters, and the type and the value of each parameter.
     pub sql: String,
@@ -114,40 +113,75 @@ pub struct Form {
     pub needs_primary_key: bool,
 }
 
-pub fn all(case: Case) -> Vec<Form> {
+pub fn all(database: &Database, claims: Claims) -> Vec<Form> {
     for name in EXEMPT.iter().map(|it| it.0).chain(FORMS.iter().map(|it| it.0)) {
-        assert!(find(STATEMENTS, name).is_some(), "there is no statement {name}");
+        assert!(sql::names().any(|known| known == name), "there is no statement {name}");
     }
+    let [table, skipping_dead] = [OnDead::Block, OnDead::Skip].map(|on_dead| facts_of(database, on_dead));
     let mut forms = Vec::new();
-    for (name, _) in STATEMENTS.iter().filter(|(name, _)| find(EXEMPT, name).is_none()) {
-        let listed = Vec::from_iter(FORMS.iter().filter(|form| form.0 == *name).map(|form| form.1));
-        let samples = if listed.is_empty() { vec![&[][..]] } else { listed };
-        forms.extend(samples.into_iter().flat_map(|samples| Form::of(name, samples, case)));
+    let mut of_claims = sql::Form::locking();
+    for name in beside_locking_forms().filter(|name| find(EXEMPT, name).is_none()) {
+        let listed = Vec::from_iter(FORMS.iter().filter(|form| form.0 == name).map(|form| form.1));
+        if is_of_a_claim(name) {
+            of_claims.push(sql::Form::of(name));
+        } else {
+            for samples in if listed.is_empty() { vec![&[][..]] } else { listed } {
+                forms.extend(Form::of(&sql::Form::of(name), topic(name), samples, &table));
+            }
+        }
     }
+
+    for plain in of_claims {
+        let wanted = |form: &sql::Form| claims == Claims::All || form.is_in_sample;
+        for form in plain.with_choices().into_iter().filter(wanted) {
+            forms.extend(Form::of(&form, "claim", &[], &table));
+        }
+        if wanted(&plain) {
+            forms.extend(Form::of(&plain, "claim", &[], &skipping_dead));
+        }
+    }
+    // A choice leaves many statements as they are.
+    let mut seen = HashSet::new();
+    forms.retain(|form| seen.insert((form.sql.clone(), form.parameters.clone(), form.begin.clone())));
     assert!(forms.len() > 70, "only {} forms were found", forms.len());
     forms
 }
 
+fn facts_of(database: &Database, on_dead: OnDead) -> Facts {
+    let settings =
+        outboxd::Settings::builder(&database.url, "amqp://unused").on_dead(on_dead).set("time_zone", "UTC");
+    Facts::of_table(&settings.build().unwrap()).unwrap()
+}
+
+fn is_of_a_claim(name: &str) -> bool {
+    ["claim", "order", "scheduled"].contains(&topic(name))
+}
+
 impl Form {
     /// Returns a form for each command of the statement that names the outbox.
-    fn of(name: &'static str, samples: Texts, case: Case) -> Vec<Form> {
-        let topic = name.split_once("::").unwrap().0;
-        let all_samples = [samples, samples_of(case, samples.contains(&PUBLISHED_IDS)), SAMPLES].concat();
-        let fill = |text: &str| filled(text, topic, &all_samples);
-        let statement = fill(find(STATEMENTS, name).unwrap().1);
-        if !statement.sections.contains(&"table") {
-            return Vec::new();
-        }
-        let indexes =
-            BTreeSet::from_iter(statement.sections.iter().chain([&name]).flat_map(|it| indexes_of(it)));
-        let needs_primary_key = needs_primary_key(name, samples, &indexes);
+    fn of(statement: &sql::Form, topic: &str, samples: Texts, table: &Facts) -> Vec<Form> {
+        let own = Facts::of_samples(&[samples, SAMPLES].concat());
+        let facts = [&own, table, &sql_texts::samples(topic)];
+        let fill = |name_or_sql| sql::Form::of(name_or_sql).text(&facts).unwrap().sql;
+        let sql::Text { sql, sections } = statement.text(&facts).unwrap();
+        let indexes = BTreeSet::from_iter(sections.iter().flat_map(|section| indexes_of(section)));
         let form = |command: &str| {
             let (sql, parameters) = numbered(command);
-            let typed = |(name, kind): (&str, &str)| (kind.into(), fill(value(name, kind, samples)).text);
-            let (parameters, begin) = (parameters.into_iter().map(typed).collect(), fill(&begin(name)).text);
-            Form { name, samples, sql, parameters, begin, indexes: indexes.clone(), needs_primary_key }
+            let typed = parameters
+                .iter()
+                .map(|(name, kind)| (kind.name().into(), fill(value(name, kind.name(), samples))));
+            Form {
+                description: statement.description().into(),
+                sections: sections.clone(),
+                samples,
+                sql,
+                parameters: typed.collect(),
+                begin: Vec::from_iter(begin(sections[0]).iter().copied().map(fill)).join(";"),
+                indexes: indexes.clone(),
+                needs_primary_key: needs_primary_key(sections[0], samples, &indexes),
+            }
         };
-        statement.text.split(";\n").filter(|command| command.contains("event_outbox")).map(form).collect()
+        sql.split(";\n").filter(|command| command.contains(OUTBOX)).map(form).collect()
     }
 
     pub fn changes_the_history(&self) -> bool {
@@ -157,24 +191,13 @@ impl Form {
     /// Only a claim's transaction has generic plans, which a session keeps. An idle poll has no parameters, so its plan is
     /// kept too.
     pub fn may_be_prepared(&self) -> bool {
-        self.begin.contains("force_generic_plan") || self.name.starts_with("idle::")
+        self.begin.contains("force_generic_plan") || topic(self.sections[0]) == "idle"
     }
 }
 
 impl fmt::Display for Form {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {:?}", self.name, self.samples)
-    }
-}
-
-/// Returns the samples that `Statements` chooses by the table's columns and indexes.
-fn samples_of(case: Case, changes_the_history: bool) -> Texts {
-    match case.table {
-        Table::WithoutPrimaryKey | Table::Partitioned if changes_the_history => &[BY_ID],
-        Table::WithoutPrimaryKey | Table::Partitioned => &[],
-        Table::PartitionedByCreation => &[BY_ID],
-        _ if case.other_indexes == OtherIndexes::WithId => &[("loose_ids", "false")],
-        _ => &[("loose_ids", "false"), BY_ID],
+        write!(f, "{} {:?}", self.description, self.samples)
     }
 }
 
@@ -188,18 +211,17 @@ fn needs_primary_key(name: &str, samples: Texts, indexes: &BTreeSet<&str>) -> bo
 }
 
 /// Returns the statements with which the product begins the transaction of this statement.
-fn begin(name: &str) -> String {
-    let text = |name| find(STATEMENTS, name).unwrap().1;
-    match name.split_once("::").unwrap().0 {
-        "claim" | "order" | "scheduled" => "{claim_settings}".into(),
-        "settle" if name != "settle::late_identities" => "{claim_settings}".into(),
-        "source" if name != "source::busy_keys" => [text("source::begin"), text("source::by_ctid")].join(";"),
+fn begin(name: &str) -> &'static [&'static str] {
+    match topic(name) {
+        _ if is_of_a_claim(name) => &["{claim_settings}"],
+        "settle" if name != "settle::late_identities" => &["{claim_settings}"],
+        "source" if name != "source::busy_keys" => &["source::begin", "source::by_ctid"],
         "operate" if name == "operate::named" => {
-            [text("session::begin"), text("session::by_index"), text("operate::without_loops")].join(";")
+            &["session::begin", "session::by_index", "operate::without_loops"]
         }
-        "idle" => ["begin", text("idle::settings")].join(";"),
-        "sequence" => text("session::begin").into(),
-        _ => [text("session::begin"), text("session::by_index")].join(";"),
+        "idle" => &["begin", "idle::settings"],
+        "sequence" => &["session::begin"],
+        _ => &["session::begin", "session::by_index"],
     }
 }
 

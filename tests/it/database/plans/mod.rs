@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::harness::Database;
 use cases::{BACKLOG, Case, DAYS, HISTORY, OtherIndexes, Statistics, Table};
+pub use forms::Claims;
 use forms::Form;
 use headers::PRIMARY_KEY;
 use scans::{Planning, Scan, Session, Work};
@@ -29,33 +30,34 @@ const READ_THE_BACKLOG: [&str; 8] = [
 
 #[test]
 fn statements_keep_to_their_indexes_on_our_table() {
-    assert_plans(Table::Ours, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
+    assert_plans(Table::Ours, &[Statistics::Idle], &[OtherIndexes::AfterInit], Claims::Sample);
 }
 
 #[test]
 fn statements_keep_to_their_indexes_on_the_original_table() {
-    assert_plans(Table::Original, &[Statistics::Idle], &[OtherIndexes::BeforeInit]);
+    assert_plans(Table::Original, &[Statistics::Idle], &[OtherIndexes::BeforeInit], Claims::Sample);
 }
 
 #[test]
 fn statements_keep_to_their_indexes_on_a_table_without_a_primary_key() {
-    assert_plans(Table::WithoutPrimaryKey, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
+    assert_plans(Table::WithoutPrimaryKey, &[Statistics::Idle], &[OtherIndexes::AfterInit], Claims::Sample);
 }
 
 /// Runs every statement in each combination of these statistics and indexes.
-pub fn assert_plans(table: Table, statistics: &[Statistics], other_indexes: &[OtherIndexes]) {
+pub fn assert_plans(table: Table, statistics: &[Statistics], other_indexes: &[OtherIndexes], claims: Claims) {
     let mut faults = BTreeSet::new();
     for &statistics in statistics {
         for &other_indexes in other_indexes {
             let case = Case { table, statistics, other_indexes };
-            faults.extend(faults_of(case).into_iter().map(|fault| format!("{case:?}: {fault}")));
+            faults.extend(faults_of(case, claims).into_iter().map(|fault| format!("{case:?}: {fault}")));
         }
     }
     assert!(faults.is_empty(), "see sql/indexes.sql:\n{}", Vec::from_iter(faults).join("\n"));
 }
 
-fn faults_of(case: Case) -> Vec<String> {
-    let mut forms = forms::all(case);
+fn faults_of(case: Case, claims: Claims) -> Vec<String> {
+    let database = case.before_the_backlog();
+    let mut forms = forms::all(&database, claims);
     if case.table == Table::WithoutPrimaryKey {
         // `outboxd check` asks for a unique index on id, which some commands of an operator need.
         forms.retain(|form| !form.needs_primary_key);
@@ -64,7 +66,6 @@ fn faults_of(case: Case) -> Vec<String> {
         // `outboxd check` names these indexes, because a change of PUBLISHED rows may read them.
         forms.retain(|form| !form.changes_the_history());
     }
-    let database = case.before_the_backlog();
     let mut session = Session::open(&database);
     for form in forms.iter().filter(|form| form.may_be_prepared()) {
         session.prepare(form);
@@ -94,7 +95,7 @@ fn faults_of(case: Case) -> Vec<String> {
 /// The statistics of a backlog outlast it. So the planner expects that a scan of the table or of its primary key soon meets
 /// an unfinished row, although that scan would now read the whole history.
 fn faults_after_the_backlog(database: &Database, forms: &[Form]) -> Vec<String> {
-    let form = forms.iter().find(|form| form.name == "idle::has_unfinished").unwrap();
+    let form = forms.iter().find(|form| form.sections == ["idle::has_unfinished"]).unwrap();
     let fault = |when: &str| {
         let work = Session::open(database).work(form, Planning::ForEachCall);
         index_fault(form, &work.scans).map(|fault| format!("{form}, {when}, {fault}"))
@@ -108,7 +109,8 @@ fn faults_after_the_backlog(database: &Database, forms: &[Form]) -> Vec<String> 
 
 fn index_fault(form: &Form, scans: &[Scan]) -> Option<String> {
     let rows: u64 = scans.iter().map(|scan| scan.rows).sum();
-    let rows_max = if READ_THE_BACKLOG.contains(&form.name) { 2 * (HISTORY + BACKLOG) } else { BACKLOG / 10 };
+    let reads_the_backlog = form.sections.iter().any(|section| READ_THE_BACKLOG.contains(section));
+    let rows_max = if reads_the_backlog { 2 * (HISTORY + BACKLOG) } else { BACKLOG / 10 };
     // One index on id can stand in for another. If it is worse, the number of rows shows that.
     let goes_by_id = [PRIMARY_KEY, "unfinished", "refused"].iter().any(|it| form.indexes.contains(it));
     let is_named = |scan: &Scan| form.indexes.contains(scan.index.as_str()) || goes_by_id && scan.is_by_id;
@@ -136,11 +138,16 @@ mod slow {
 
     #[test]
     fn statements_keep_to_their_indexes_on_partitions_by_creation() {
-        assert_plans(Table::PartitionedByCreation, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
+        assert_plans(
+            Table::PartitionedByCreation,
+            &[Statistics::Idle],
+            &[OtherIndexes::AfterInit],
+            Claims::Sample,
+        );
     }
 
     #[test]
     fn statements_keep_to_their_indexes_on_the_partitions_of_the_manual() {
-        assert_plans(Table::Partitioned, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
+        assert_plans(Table::Partitioned, &[Statistics::Idle], &[OtherIndexes::AfterInit], Claims::Sample);
     }
 }
