@@ -30,27 +30,25 @@ const READ_THE_BACKLOG: [&str; 8] = [
 
 #[test]
 fn statements_keep_to_their_indexes_on_our_table() {
-    assert_plans(Table::Ours, &[Statistics::Idle], &[OtherIndexes::AfterInit], Claims::Sample);
+    assert_plans(Table::Ours, &[(Statistics::Idle, OtherIndexes::AfterInit)], Claims::Sample);
 }
 
 #[test]
 fn statements_keep_to_their_indexes_on_the_original_table() {
-    assert_plans(Table::Original, &[Statistics::Idle], &[OtherIndexes::BeforeInit], Claims::Sample);
+    assert_plans(Table::Original, &[(Statistics::Idle, OtherIndexes::BeforeInit)], Claims::Sample);
 }
 
 #[test]
 fn statements_keep_to_their_indexes_on_a_table_without_a_primary_key() {
-    assert_plans(Table::WithoutPrimaryKey, &[Statistics::Idle], &[OtherIndexes::AfterInit], Claims::Sample);
+    assert_plans(Table::WithoutPrimaryKey, &[(Statistics::Idle, OtherIndexes::AfterInit)], Claims::Sample);
 }
 
-/// Runs every statement in each combination of these statistics and indexes.
-pub fn assert_plans(table: Table, statistics: &[Statistics], other_indexes: &[OtherIndexes], claims: Claims) {
+/// Runs every statement in each of these cases.
+pub fn assert_plans(table: Table, cases: &[(Statistics, OtherIndexes)], claims: Claims) {
     let mut faults = BTreeSet::new();
-    for &statistics in statistics {
-        for &other_indexes in other_indexes {
-            let case = Case { table, statistics, other_indexes };
-            faults.extend(faults_of(case, claims).into_iter().map(|fault| format!("{case:?}: {fault}")));
-        }
+    for &(statistics, other_indexes) in cases {
+        let case = Case { table, statistics, other_indexes };
+        faults.extend(faults_of(case, claims).into_iter().map(|fault| format!("{case:?}: {fault}")));
     }
     assert!(faults.is_empty(), "see sql/indexes.sql:\n{}", Vec::from_iter(faults).join("\n"));
 }
@@ -130,24 +128,4 @@ fn join_fault(Work { scans, rejected_by_joins, .. }: &Work) -> Option<String> {
     let rows: u64 = scans.iter().map(|scan| scan.rows).sum();
     (*rejected_by_joins > 2 * rows + 1)
         .then(|| format!("read {rows} rows, and its joins rejected {rejected_by_joins}"))
-}
-
-/// These tests take several seconds each.
-mod slow {
-    use super::*;
-
-    #[test]
-    fn statements_keep_to_their_indexes_on_partitions_by_creation() {
-        assert_plans(
-            Table::PartitionedByCreation,
-            &[Statistics::Idle],
-            &[OtherIndexes::AfterInit],
-            Claims::Sample,
-        );
-    }
-
-    #[test]
-    fn statements_keep_to_their_indexes_on_the_partitions_of_the_manual() {
-        assert_plans(Table::Partitioned, &[Statistics::Idle], &[OtherIndexes::AfterInit], Claims::Sample);
-    }
 }

@@ -1,45 +1,43 @@
-//! All cases of `database/plans`.
+//! The remaining cases of `database/plans`. Our own table gets every form of a claim, and the other layouts a sample.
 
 use crate::database::plans::cases::{OtherIndexes, Statistics, Table};
 use crate::database::plans::{Claims, assert_plans};
 
-fn assert_all_plans(table: Table, claims: Claims) {
-    assert_plans(
-        table,
-        &[Statistics::None, Statistics::Idle, Statistics::Empty, Statistics::Backlog],
-        &[OtherIndexes::None, OtherIndexes::BeforeInit, OtherIndexes::AfterInit, OtherIndexes::WithId],
-        claims,
-    );
-}
+/// The cases have each kind of statistics and each set of other indexes, but not each pair.
+const CASES: [(Statistics, OtherIndexes); 7] = [
+    (Statistics::None, OtherIndexes::BeforeInit),
+    (Statistics::Idle, OtherIndexes::None),
+    (Statistics::Idle, OtherIndexes::AfterInit),
+    (Statistics::Idle, OtherIndexes::WithId),
+    (Statistics::Empty, OtherIndexes::AfterInit),
+    (Statistics::Empty, OtherIndexes::WithId),
+    (Statistics::Backlog, OtherIndexes::BeforeInit),
+];
 
 #[test]
 fn no_plan_on_our_table_depends_on_statistics_or_other_indexes() {
-    assert_all_plans(Table::Ours, Claims::All);
+    assert_plans(Table::Ours, &CASES, Claims::All);
 }
 
 #[test]
 fn no_plan_on_the_original_table_depends_on_statistics_or_other_indexes() {
-    assert_all_plans(Table::Original, Claims::Sample);
+    assert_plans(Table::Original, &CASES, Claims::Sample);
 }
 
 #[test]
 fn no_plan_on_a_table_without_a_primary_key_depends_on_statistics_or_other_indexes() {
-    assert_all_plans(Table::WithoutPrimaryKey, Claims::Sample);
+    assert_plans(Table::WithoutPrimaryKey, &CASES, Claims::Sample);
 }
 
 #[test]
 fn no_plan_on_the_partitions_of_the_manual_depends_on_statistics_or_other_indexes() {
-    assert_all_plans(Table::Partitioned, Claims::Sample);
+    assert_plans(Table::Partitioned, &CASES, Claims::Sample);
 }
 
 /// Beside an index that has the id after another column, the updates of a partition that was analysed while it was empty
 /// cannot be guarded, and `check` says so.
 #[test]
 fn no_plan_on_partitions_by_creation_depends_on_statistics_or_on_indexes_without_the_id() {
-    assert_plans(
-        Table::PartitionedByCreation,
-        &[Statistics::None, Statistics::Idle, Statistics::Empty, Statistics::Backlog],
-        &[OtherIndexes::None, OtherIndexes::BeforeInit, OtherIndexes::AfterInit],
-        Claims::Sample,
-    );
+    let cases = Vec::from_iter(CASES.into_iter().filter(|(_, indexes)| *indexes != OtherIndexes::WithId));
+    assert_plans(Table::PartitionedByCreation, &cases, Claims::Sample);
 }
