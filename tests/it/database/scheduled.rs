@@ -149,8 +149,17 @@ fn the_status_page_reports_a_wrong_date_although_all_events_are_scheduled() {
 /// These tests wait for something that a relay does every 30 seconds.
 mod slow {
     use super::*;
+    use crate::harness::together;
 
+    /// These cases mostly wait, so they run in parallel.
     #[test]
+    fn what_the_cheap_questions_leave_out_is_read_later() {
+        together(&[
+            an_event_that_the_question_rules_out_is_found_by_a_later_claim,
+            the_metrics_keep_a_large_count_of_scheduled_events_until_another_event_is_unfinished,
+        ]);
+    }
+
     fn an_event_that_the_question_rules_out_is_found_by_a_later_claim() {
         let mut day = Day::new();
         schedule(&mut day.world, &day.queue, 1);
@@ -161,7 +170,6 @@ mod slow {
         wait_until("the event is DEAD", DEADLINE, || (day.world.count("DEAD") == 1).then_some(()));
     }
 
-    #[test]
     fn the_metrics_keep_a_large_count_of_scheduled_events_until_another_event_is_unfinished() {
         let mut day = Day::new();
         day.world.insert_many(&day.queue, 50_000);

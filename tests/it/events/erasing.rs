@@ -464,6 +464,7 @@ fn a_source_row_that_is_pending_again_after_the_erasing_is_stuck_until_it_has_a_
 
 mod slow {
     use super::*;
+    use crate::harness::together;
     use crate::monitoring::{address, get};
 
     #[test]
@@ -480,7 +481,15 @@ mod slow {
         });
     }
 
+    /// These cases mostly wait, so they run in parallel.
     #[test]
+    fn the_eraser_keeps_a_schedule_of_its_own() {
+        together(&[
+            run_erases_between_two_polls_of_a_long_interval,
+            the_eraser_adds_no_login_while_one_hangs_and_erases_afterwards,
+        ]);
+    }
+
     fn run_erases_between_two_polls_of_a_long_interval() {
         let mut world = routed(World::new());
         write(&mut world, "first", "SKIPPED", MARK, "null");
@@ -492,7 +501,6 @@ mod slow {
         relay.wait_for_line("secret events have expired unsent", DEADLINE);
     }
 
-    #[test]
     fn the_eraser_adds_no_login_while_one_hangs_and_erases_afterwards() {
         let mut world = routed(World::new());
         write(&mut world, "first", "SKIPPED", MARK, "null");

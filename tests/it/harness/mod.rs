@@ -47,7 +47,7 @@ pub use self::rabbit::{Rabbit, RabbitOptions};
 pub use self::root::search_path;
 pub use self::server::free_port;
 pub use self::terminal::without_styles;
-pub use self::wait::{poll, wait_until};
+pub use self::wait::{poll, together, wait_until};
 
 /// A PostgreSQL server for the tests that somebody else runs; its user must be allowed to create databases.
 const DATABASE_VARIABLE: &str = "OUTBOXD_TEST_DATABASE_URL";

@@ -27,3 +27,12 @@ pub fn poll<T>(deadline: Duration, mut condition: impl FnMut() -> Option<T>) -> 
         pause = (pause * 2).min(Duration::from_millis(50));
     }
 }
+
+/// Runs cases that mostly wait, so that they share their wait and take up only one of the tests' threads.
+pub fn together(cases: &[fn()]) {
+    thread::scope(|scope| {
+        for case in cases {
+            scope.spawn(case);
+        }
+    });
+}

@@ -4,10 +4,21 @@ use std::time::SystemTime;
 
 use crate::database::pooler::behind_mock_pooler;
 use crate::database::{RUN, amqp_url, goes_on, lines};
-use crate::harness::{Pooler, Postgres, PostgresOptions, free_port, wait_until};
+use crate::harness::{Pooler, Postgres, PostgresOptions, free_port, together, wait_until};
 use crate::world::{DEADLINE, World, init};
 
+/// These cases share the wait for the end of a session's lifetime.
 #[test]
+fn a_relay_goes_on_if_no_second_connection_is_free() {
+    together(&[
+        a_relay_that_gets_no_new_session_keeps_its_old_one_without_its_statements,
+        a_relay_keeps_its_old_session_if_a_proxy_hides_the_code_of_a_full_server,
+        a_kept_session_notices_a_wider_column,
+        a_session_is_not_kept_on_a_server_that_has_become_read_only,
+        a_relay_behind_a_session_pooler_with_one_connection_closes_its_session_before_the_next_login,
+    ]);
+}
+
 fn a_relay_that_gets_no_new_session_keeps_its_old_one_without_its_statements() {
     let mut world = World::new();
     let queue = world.queue();
@@ -41,7 +52,6 @@ fn a_relay_that_gets_no_new_session_keeps_its_old_one_without_its_statements() {
     });
 }
 
-#[test]
 fn a_relay_keeps_its_old_session_if_a_proxy_hides_the_code_of_a_full_server() {
     let mut world = World::new();
     let queue = world.queue();
@@ -53,7 +63,6 @@ fn a_relay_keeps_its_old_session_if_a_proxy_hides_the_code_of_a_full_server() {
     assert_eq!(lines(&relay, "outage"), outages, "{relay}");
 }
 
-#[test]
 fn a_kept_session_notices_a_wider_column() {
     let mut world = World::new();
     let queue = world.queue();
@@ -74,7 +83,6 @@ fn a_kept_session_notices_a_wider_column() {
 }
 
 /// Another server may have become the primary, and only a login can choose it.
-#[test]
 fn a_session_is_not_kept_on_a_server_that_has_become_read_only() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), amqp_url());
@@ -94,7 +102,6 @@ fn a_session_is_not_kept_on_a_server_that_has_become_read_only() {
     assert_eq!(lines(&relay, "keeps its old session"), 0, "{relay}");
 }
 
-#[test]
 fn a_relay_behind_a_session_pooler_with_one_connection_closes_its_session_before_the_next_login() {
     let server = Postgres::start(&PostgresOptions::default());
     let pooler = Pooler::to(server.port(), &["pool_mode = session", "default_pool_size = 1"]);

@@ -1,13 +1,13 @@
 //! A relay with little work keeps its session for longer than 30 seconds, and still notices what a new one would.
 //!
-//! Each test has a server of its own, because any change of a role's settings ends the kept sessions of a server.
+//! Each case has a server of its own, because any change of a role's settings ends the kept sessions of a server.
 
 use std::fs;
 use std::time::SystemTime;
 
 use crate::database::restarts::TERMINATE_OTHERS;
 use crate::database::{RUN, amqp_url, goes_on, lines};
-use crate::harness::{Postgres, PostgresOptions, Proc, Servers, wait_until};
+use crate::harness::{Postgres, PostgresOptions, Proc, Servers, together, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
 
 const SESSIONS: &str =
@@ -32,7 +32,21 @@ fn wait_for_end(world: &mut World, pid: i32) {
     wait_until("the kept session ends", DEADLINE, || (!is_open(world, pid)).then_some(()));
 }
 
+/// These cases share the wait until a session is kept.
 #[test]
+fn a_relay_with_a_kept_session_notices_what_a_new_session_would() {
+    together(&[
+        a_kept_session_stays_visible_and_notices_a_migration_and_a_lost_privilege,
+        a_kept_session_ends_when_a_setting_of_its_role_changes,
+        a_relay_sees_hidden_events_once_its_role_bypasses_row_security,
+        a_relay_sees_hidden_events_once_its_role_is_a_member_of_one_that_a_policy_names,
+        a_relay_does_not_stay_visible_on_a_table_that_has_lost_its_name,
+        a_kept_session_ends_when_a_login_reaches_another_server,
+        the_kept_sessions_of_a_relay_and_its_metrics_do_not_block_a_smart_shutdown,
+        a_kept_session_follows_a_migration_of_a_source_and_ends_at_a_backlog,
+    ]);
+}
+
 fn a_kept_session_stays_visible_and_notices_a_migration_and_a_lost_privilege() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), amqp_url());
@@ -64,7 +78,6 @@ fn a_kept_session_stays_visible_and_notices_a_migration_and_a_lost_privilege() {
     relay.wait_for_line("permission denied", DEADLINE);
 }
 
-#[test]
 fn a_kept_session_ends_when_a_setting_of_its_role_changes() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), amqp_url());
@@ -80,12 +93,10 @@ fn a_kept_session_ends_when_a_setting_of_its_role_changes() {
 }
 
 /// The server does not plan a prepared statement again after such a change.
-#[test]
 fn a_relay_sees_hidden_events_once_its_role_bypasses_row_security() {
     sees_hidden_events_after("alter role ROLE bypassrls");
 }
 
-#[test]
 fn a_relay_sees_hidden_events_once_its_role_is_a_member_of_one_that_a_policy_names() {
     sees_hidden_events_after("grant readers to ROLE");
 }
@@ -107,7 +118,6 @@ fn sees_hidden_events_after(change: &str) {
     goes_on(&mut world, &queue, &relay);
 }
 
-#[test]
 fn a_relay_does_not_stay_visible_on_a_table_that_has_lost_its_name() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), amqp_url());
@@ -118,7 +128,6 @@ fn a_relay_does_not_stay_visible_on_a_table_that_has_lost_its_name() {
 }
 
 /// The old server goes on accepting writes, so only a login can tell the two apart.
-#[test]
 fn a_kept_session_ends_when_a_login_reaches_another_server() {
     let servers = [(); 2].map(|()| Postgres::start(&PostgresOptions::default()));
     let [mut old, mut new] =
@@ -135,7 +144,6 @@ fn a_kept_session_ends_when_a_login_reaches_another_server() {
     wait_for_end(&mut old, pid);
 }
 
-#[test]
 fn the_kept_sessions_of_a_relay_and_its_metrics_do_not_block_a_smart_shutdown() {
     let mut server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), amqp_url());
@@ -148,7 +156,6 @@ fn the_kept_sessions_of_a_relay_and_its_metrics_do_not_block_a_smart_shutdown() 
     server.stop_by("TERM");
 }
 
-#[test]
 fn a_kept_session_follows_a_migration_of_a_source_and_ends_at_a_backlog() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), amqp_url());

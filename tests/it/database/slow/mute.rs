@@ -6,7 +6,7 @@ use outboxd::Settings;
 use outboxd::relay::{Relay, Stop};
 
 use crate::database::{behind_a_proxy, lines, port};
-use crate::harness::{Direction, Proxy, wait_until};
+use crate::harness::{Direction, Proxy, together, wait_until};
 use crate::world::{DEADLINE, World};
 
 const SOURCE: &str = r#"
@@ -24,7 +24,16 @@ fn logins_since(began: Instant) -> u64 {
     1 + began.elapsed().as_secs() / 20
 }
 
+/// These cases mostly wait, so they run in parallel.
 #[test]
+fn a_relay_recovers_from_unanswered_logins_without_piling_them_up() {
+    together(&[
+        the_relay_and_its_listener_recover_although_their_first_logins_are_never_answered,
+        a_relay_with_a_source_does_not_pile_up_connections_to_a_silent_database,
+        repeated_backlogs_do_not_pile_up_connections_to_a_silent_first_host,
+    ]);
+}
+
 fn the_relay_and_its_listener_recover_although_their_first_logins_are_never_answered() {
     let (mut world, database) = behind_a_proxy();
     world.insert(&world.queue(), "{}");
@@ -38,7 +47,6 @@ fn the_relay_and_its_listener_recover_although_their_first_logins_are_never_answ
     relay.wait_for_line("receiving commit notifications on", DEADLINE);
 }
 
-#[test]
 fn a_relay_with_a_source_does_not_pile_up_connections_to_a_silent_database() {
     let (world, database) = behind_a_proxy();
     database.stall(Direction::ToServer);
@@ -56,7 +64,6 @@ fn a_relay_with_a_source_does_not_pile_up_connections_to_a_silent_database() {
     assert!(database.accepted() <= 3 * logins_since(began), "{} connections", database.accepted());
 }
 
-#[test]
 fn repeated_backlogs_do_not_pile_up_connections_to_a_silent_first_host() {
     let mut world = World::new();
     let queue = world.queue();

@@ -1,10 +1,8 @@
 //! A database that is up but does not answer: a network that drops everything, a frozen backend, or a commit that waits
 //! for a standby. Every call has a deadline, and the known outcomes are written afterwards.
 
-use std::thread;
-
 use crate::database::{Batch, EVENTS, amqp_url, behind_a_proxy, goes_on, lines, signal, wait_for_free_rows};
-use crate::harness::{Direction, Postgres, PostgresOptions, Proc, wait_until};
+use crate::harness::{Direction, Postgres, PostgresOptions, Proc, together, wait_until};
 use crate::world::{DEADLINE, World, init};
 
 /// These cases mostly wait, so they run in parallel.
@@ -25,14 +23,6 @@ fn a_frozen_backend_or_a_hanging_commit_does_not_block_the_relay() {
         a_frozen_backend_does_not_keep_the_relay_from_ending,
         a_commit_that_waits_for_a_missing_standby_is_not_waited_for_and_counts_in_the_end,
     ]);
-}
-
-fn together(cases: &[fn()]) {
-    thread::scope(|scope| {
-        for case in cases {
-            scope.spawn(case);
-        }
-    });
 }
 
 /// The text that the relay logs if a database call times out.

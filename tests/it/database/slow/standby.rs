@@ -1,7 +1,7 @@
 //! A synchronous standby that is gone. A commit then waits for ever, and keeps its session even after its client has left.
 
 use crate::database::{RUN, amqp_url};
-use crate::harness::{Postgres, PostgresOptions, wait_until};
+use crate::harness::{Postgres, PostgresOptions, together, wait_until};
 use crate::world::{DEADLINE, World, init};
 
 const SOURCE: &str = r#"
@@ -21,7 +21,15 @@ fn waiting_commits(world: &mut World) -> i64 {
     world.client.query_one(sql, &[]).unwrap().get(0)
 }
 
+/// These cases mostly wait, so they run in parallel.
 #[test]
+fn no_commit_piles_up_behind_a_missing_synchronous_standby() {
+    together(&[
+        relays_claim_nothing_while_a_commit_waits_for_a_synchronous_standby,
+        the_eraser_adds_no_commit_while_one_waits_for_a_synchronous_standby,
+    ]);
+}
+
 fn relays_claim_nothing_while_a_commit_waits_for_a_synchronous_standby() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), amqp_url());
@@ -49,7 +57,6 @@ fn relays_claim_nothing_while_a_commit_waits_for_a_synchronous_standby() {
     assert_eq!(world.arrivals(&queue).len(), 2);
 }
 
-#[test]
 fn the_eraser_adds_no_commit_while_one_waits_for_a_synchronous_standby() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), amqp_url());

@@ -1,10 +1,18 @@
 //! After a timeout, the relay's next try is smaller than the one that failed.
 
 use crate::database::{RUN, behind_a_proxy, goes_on};
-use crate::harness::Direction;
+use crate::harness::{Direction, together};
 use crate::world::World;
 
+/// These cases mostly wait, so they run in parallel.
 #[test]
+fn work_that_has_timed_out_is_repeated_in_smaller_parts() {
+    together(&[
+        a_claim_that_is_too_large_for_a_thin_link_is_followed_by_a_smaller_one,
+        confirms_that_a_slow_trigger_has_left_pending_are_written_in_small_parts,
+    ]);
+}
+
 fn a_claim_that_is_too_large_for_a_thin_link_is_followed_by_a_smaller_one() {
     let (mut world, database) = behind_a_proxy();
     let queue = world.queue();
@@ -23,7 +31,6 @@ fn a_claim_that_is_too_large_for_a_thin_link_is_followed_by_a_smaller_one() {
     assert_eq!(world.arrivals(&queue).len(), 600, "{relay}");
 }
 
-#[test]
 fn confirms_that_a_slow_trigger_has_left_pending_are_written_in_small_parts() {
     let mut world = World::new();
     let queue = world.queue();
