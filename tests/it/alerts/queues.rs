@@ -140,7 +140,7 @@ fn a_queue_that_cannot_be_counted_hides_no_other_alert_and_check_names_it() {
 /// These tests wait for silent queues or a distant broker, or for the broker's tools.
 mod slow {
     use super::*;
-    use crate::harness::{Broker, Direction, breakable};
+    use crate::harness::{Broker, Direction};
 
     #[test]
     fn silent_queues_raise_alerts_until_they_are_back_and_hide_no_other() {
@@ -167,17 +167,6 @@ mod slow {
         proxy.delay(Direction::ToClient, std::time::Duration::from_millis(260));
         let output = run(&world, &["--alert-queues", &queue, "--open-timeout", "1m"]);
         assert_eq!((output.code, &*output.stdout), (Some(0), ""), "{output:?}");
-    }
-
-    #[test]
-    fn queues_are_still_counted_while_the_broker_blocks_publishers() {
-        let rabbit = breakable();
-        let mut world = World::with_broker(&rabbit.url());
-        let queue = world.queue();
-        publish(&mut world, &queue, 1);
-        rabbit.memory_alarm(true);
-        assert_alerts(&world, &["--alert-queues", &queue], 75, &["broker", "no_consumer"]);
-        rabbit.memory_alarm(false);
     }
 
     /// Brokers before 4.2.6 ask for no permission, so there the queue is counted from the start.

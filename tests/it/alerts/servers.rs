@@ -83,10 +83,15 @@ mod slow {
     #[test]
     fn a_broker_that_blocks_publishers_raises_an_alert() {
         let rabbit = breakable();
-        let world = World::with_broker(&rabbit.url());
+        let mut world = World::with_broker(&rabbit.url());
+        let queue = world.queue();
+        world.insert(&queue, "{}");
+        world.once(&[], 0);
         assert_quiet(&world, &[]);
         rabbit.memory_alarm(true);
         assert!(assert_alerts(&world, &[], 75, &["broker"]).contains("blocks publishers"));
+        // Queues are still counted during the alarm.
+        assert_alerts(&world, &["--alert-queues", &queue], 75, &["broker", "no_consumer"]);
         rabbit.memory_alarm(false);
         wait_until("the alarm has ended", DEADLINE, || (run(&world, &[]).code == Some(0)).then_some(()));
     }

@@ -150,21 +150,19 @@ mod slow {
 
     #[test]
     fn a_row_with_a_due_time_is_late_by_that_time_and_not_by_its_age() {
-        for clock in ["now()", "current_timestamp(3)", "pg_catalog.clock_timestamp()", "localtimestamp"] {
-            let mut world = with_source(&format!("not is_sent and send_at <= {clock} -- it is due"));
-            world.sql(
-                "insert into mails (send_at) values (now() - interval '6 seconds'), (now() + interval '1 day')",
-            );
-            assert_quiet(&world, &[]);
-            let source = status_of_source(&world);
-            assert!(
-                source["late"] == 0 && source["oldest_pending_age_seconds"].as_f64() > Some(600_000.0),
-                "{source}"
-            );
+        let mut world = with_source("not is_sent and send_at <= now() -- it is due");
+        world.sql(
+            "insert into mails (send_at) values (now() - interval '6 seconds'), (now() + interval '1 day')",
+        );
+        assert_quiet(&world, &[]);
+        let source = status_of_source(&world);
+        assert!(
+            source["late"] == 0 && source["oldest_pending_age_seconds"].as_f64() > Some(600_000.0),
+            "{source}"
+        );
 
-            world.sql("update mails set send_at = send_at - interval '1 hour'");
-            assert_alerts(&world, &[], 75, &["source_late"]);
-            assert_eq!(status_of_source(&world)["late"], 1);
-        }
+        world.sql("update mails set send_at = send_at - interval '1 hour'");
+        assert_alerts(&world, &[], 75, &["source_late"]);
+        assert_eq!(status_of_source(&world)["late"], 1);
     }
 }

@@ -1,7 +1,7 @@
 //! `check` on the broker: the connection, alarms, and the user's permissions.
 
 use super::{PASSWORD, Told};
-use crate::harness::{Rabbit, breakable, rabbit, wait_until};
+use crate::harness::{breakable, rabbit, wait_until};
 use crate::world::{DEADLINE, World, servers_env};
 
 fn told(world: &World, amqp_url: &str) -> Told {
@@ -149,15 +149,21 @@ mod slow {
 
     #[test]
     fn check_repeats_the_answer_of_a_broker_that_refuses_the_test_message() {
-        let rabbit = Rabbit::start(&Default::default());
+        let rabbit = breakable();
         let world = World::with_broker(&rabbit.url());
         told(&world, &rabbit.url()).ends(0).is("alarms", "ok", &["takes messages"]);
-        // Even the empty test message is above this limit. RabbitMQ 3 and 4 keep the limit in different places.
-        rabbit.eval(
-            "application:set_env(rabbit, max_message_size, -1), persistent_term:put(max_message_size, -1).",
-        );
+        // RabbitMQ 3 and 4 keep the limit in different places.
+        let set_limit = |bytes: &str| {
+            rabbit.eval(&format!(
+                "application:set_env(rabbit, max_message_size, {bytes}), persistent_term:put(max_message_size, {bytes})."
+            ))
+        };
+        let usual = rabbit.eval("element(2, application:get_env(rabbit, max_message_size)).");
+        // Even the empty test message is above this limit.
+        set_limit("-1");
         told(&world, &rabbit.url()).ends(0).is("alarms", "warning", &["not known", "406", "message size"]);
         let status = world.outboxd(&["status"]).stdout;
         assert!(status.contains("alarms not known"), "{status}");
+        set_limit(&usual);
     }
 }

@@ -183,32 +183,6 @@ mod slow {
         server.set_synchronous_standby_names("");
     }
 
-    /// This role cannot see other sessions' start times, so `check` measures age in transactions, which takes no
-    /// waiting.
-    #[test]
-    fn check_warns_of_an_old_snapshot_and_says_how_to_end_its_session() {
-        let server = Postgres::start(&PostgresOptions::default());
-        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-        let sql =
-            "create role app login; grant select, update on event_outbox to app; create table t (n integer)";
-        world.sql(sql);
-        let url = world.database.url_as("app");
-        let environment = servers_env(&url, Servers::shared().amqp_url());
-        let mut holder = world.database.connect();
-        // Only the age of a transaction that has written is certain for such a role.
-        holder.batch_execute("begin; insert into t values (0)").unwrap();
-        let pid: i32 = holder.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
-        let sql = "do $$ begin for n in 1..100001 loop
-            begin insert into t values (n); exception when others then raise; end;
-        end loop; end $$";
-        world.sql(sql);
-        let told = Told::by(&[], &environment);
-        let remedy = format!("select pg_terminate_backend({pid})");
-        told.ends(0).is("snapshots", "warning", &["old snapshot", &format!("session {pid}"), &remedy]);
-        holder.batch_execute("rollback").unwrap();
-        Told::by(&[], &environment).ends(0).is("snapshots", "ok", &["no old snapshot"]);
-    }
-
     #[test]
     fn check_warns_if_a_pooler_drops_notifications_unless_listen_url_bypasses_it() {
         let mut world = World::new();

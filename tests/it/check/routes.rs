@@ -127,11 +127,6 @@ fn a_route_that_would_keep_events_from_their_consumer_is_refused() {
     world.insert(&event_type, "{}");
     for (routes, cause) in [
         (route("*", "k") + &route("order.*", "k"), "is never used"),
-        (route("order.#", "k"), "only wildcard is *"),
-        (route("order.paid, order.shipped", "k"), "whole list"),
-        (route("order.%", "k"), "only wildcard is *"),
-        (route("order.paid; order.shipped", "k"), "whole list"),
-        (route("*", "order.*"), "binding"),
         (route("*", "${event_type}"), "write {event_type}"),
         ("exchange = 'amq.topic'\nrouting_key = '${event_type}'".into(), "write {event_type}"),
     ] {

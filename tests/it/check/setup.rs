@@ -177,13 +177,19 @@ mod slow {
 
     #[test]
     fn check_warns_of_each_setting_of_the_server_that_loses_commits() {
+        let (_server, _pooler, mut world) = behind_a_pooler(&[]);
         for setting in ["synchronous_commit", "fsync", "full_page_writes"] {
-            let (_server, _pooler, world) = behind_a_pooler(&[&format!("{setting} = off")]);
+            world.sql(&format!("alter system set {setting} = off"));
+            world.sql("select pg_reload_conf()");
+            wait_until("the setting is off", DEADLINE, || {
+                world.client.query_opt("select where current_setting($1) = 'off'", &[&setting]).unwrap()
+            });
             let words = [&format!("{setting} is off"), "the server's configuration"];
             let told = Told::of(&world, &[]);
             told.ends(0).is("durability", "warning", &words);
             // Neon runs with fsync off, and its users cannot change that.
             assert_eq!(told.about("durability")[0].2.contains("Neon"), setting == "fsync");
+            world.sql(&format!("alter system reset {setting}"));
         }
     }
 

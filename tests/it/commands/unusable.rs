@@ -180,17 +180,17 @@ fn a_login_method_that_the_client_lacks_is_not_reported_as_a_stopped_server() {
 
 #[test]
 fn a_role_without_privileges_exits_with_77_and_publishes_once_they_are_granted() {
-    let (_server, database) = guarded();
-    let mut world = World::on(database, Servers::shared().amqp_url());
+    let mut world = World::new();
+    let role = world.create_role("select");
+    let grant = |privilege: &str| format!("grant {privilege} on event_outbox to {}", role.name);
     let queue = world.queue();
     let id = world.insert(&queue, "{}");
-    let url = world.database.url.replace("postgres@", "app:right@");
     let amqp_url = world.amqp_url.clone();
-    let environment = servers_env(&url, &amqp_url);
+    let environment = servers_env(&role.url, &amqp_url);
     let denied =
         "permission denied for table event_outbox (SQLSTATE 42501): grant the relay's role the privilege";
-    for rights in ["", "grant select on event_outbox to app"] {
-        world.sql(rights);
+    for rights in [format!("revoke select on event_outbox from {}", role.name), grant("select")] {
+        world.sql(&rights);
         let output = ends(77, &["once"], &environment);
         assert!(output.stderr.contains(denied), "{rights}: {output:?}");
     }
@@ -198,10 +198,10 @@ fn a_role_without_privileges_exits_with_77_and_publishes_once_they_are_granted()
     assert!(!world.row(id).attempted);
 
     // The privileges that the error asks for are enough.
-    world.sql("grant update on event_outbox to app");
+    world.sql(&grant("update"));
     ends(0, &["once"], &environment);
     assert_eq!(world.row(id).status, "PUBLISHED");
-    world.sql("grant insert on event_outbox to app");
+    world.sql(&grant("insert"));
     ends(0, &["enqueue", "x"], &environment);
 }
 

@@ -31,27 +31,18 @@ fn an_immediate_postgres_restart_before_the_confirms_causes_no_loss_or_duplicate
     restarted_by("QUIT");
 }
 
-/// These tests wait for a session's lifetime of 30 s.
+/// This test waits for a session's lifetime of 30 s.
 mod slow {
     use super::*;
 
     /// A smart shutdown waits for every session, even an idle one.
     #[test]
-    fn an_idle_relay_does_not_block_a_smart_shutdown_of_postgres() {
-        shuts_down_smartly(&RUN);
-    }
-
-    #[test]
     fn a_listening_relay_does_not_block_a_smart_shutdown_of_postgres() {
-        shuts_down_smartly(&[&RUN[..], &["--listen"]].concat());
-    }
-
-    fn shuts_down_smartly(arguments: &[&str]) {
         let mut server = Postgres::start(&PostgresOptions::default());
         let mut world = World::on(server.database_from("outbox", init), amqp_url());
         let queue = world.queue();
         world.insert(&queue, "{}");
-        let mut relay = world.start(arguments);
+        let mut relay = world.start(&[&RUN[..], &["--listen"]].concat());
         relay.wait_for_line("claimed=1 published=1", DEADLINE);
         world.client.query_one(TERMINATE_OTHERS, &[]).unwrap();
         let elsewhere = Servers::shared().database();

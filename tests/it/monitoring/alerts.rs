@@ -41,6 +41,16 @@ fn known() -> BTreeSet<String> {
     names
 }
 
+/// Returns a line of `input_series` with the label `instance`. That label keeps the cases of one group of tests apart.
+/// They share a group, because `promtool` evaluates all rules anew for each group.
+fn input_series(instance: &str, series: &str, values: &str) -> String {
+    let (name, rest) = match series.split_once('{') {
+        Some((name, labels)) => (name, format!(",{labels}")),
+        None => (series, "}".into()),
+    };
+    format!("      - {{series: '{name}{{instance=\"{instance}\"{rest}', values: '{values}'}}\n")
+}
+
 /// These tests need `promtool`.
 mod slow {
     use super::*;
@@ -52,9 +62,9 @@ mod slow {
             ("OutboxdNoSuccess", "outboxd_last_success_timestamp_seconds", "0+0x300"),
             ("OutboxdLagging", "outboxd_oldest_due_age_seconds", "0+60x300"),
             ("OutboxdRefused", "outboxd_oldest_refused_age_seconds", "0+60x300"),
-            ("OutboxdSourceLagging", "'outboxd_source_oldest_pending_age_seconds{source=\"a\"}'", "0+60x300"),
+            ("OutboxdSourceLagging", "outboxd_source_oldest_pending_age_seconds{source=\"a\"}", "0+60x300"),
         ];
-        let mut text = format!("rule_files: [{ALERTS}]\nevaluation_interval: 1m\ntests:\n");
+        let (mut inputs, mut tests) = (String::new(), String::new());
         for (alert, name, values) in series {
             for (poll_interval, minutes, firing) in [
                 // `None` stands for `once` run by cron, which exports no poll interval.
@@ -64,17 +74,22 @@ mod slow {
                 (Some(3600), 119, 0),
                 (Some(3600), 180, 1),
             ] {
-                let poll_interval = poll_interval.map(|poll_interval| {
-                    format!("      - {{series: outboxd_interval_seconds, values: '{poll_interval}+0x300'}}\n")
-                });
-                text += &format!(
-                    "  - interval: 1m\n    input_series:\n      - {{series: {name}, values: '{values}'}}\n{}    \
-                     promql_expr_test:\n      - expr: 'count(ALERTS{{alertname=\"{alert}\",alertstate=\"firing\"}}) or vector(0)'\n        \
+                let instance = format!("{alert}-{}-{minutes}", poll_interval.unwrap_or(0));
+                inputs += &input_series(&instance, name, values);
+                if let Some(seconds) = poll_interval {
+                    let values = format!("{seconds}+0x300");
+                    inputs += &input_series(&instance, "outboxd_interval_seconds", &values);
+                }
+                tests += &format!(
+                    "      - expr: 'count(ALERTS{{alertname=\"{alert}\",alertstate=\"firing\",instance=\"{instance}\"}}) or vector(0)'\n        \
                      eval_time: {minutes}m\n        exp_samples: [{{value: {firing}}}]\n",
-                    poll_interval.unwrap_or_default(),
                 );
             }
         }
+        let text = format!(
+            "rule_files: [{ALERTS}]\nevaluation_interval: 1m\ntests:\n  \
+             - interval: 1m\n    input_series:\n{inputs}    promql_expr_test:\n{tests}"
+        );
         let file = temp_path();
         fs::write(&file, &text).unwrap();
         let said = promtool(&["test", "rules", file.to_str().unwrap()], "");
@@ -141,17 +156,23 @@ mod slow {
         }
         let rules = fs::read_to_string(ALERTS).unwrap();
         assert_eq!(rules.matches("- alert: ").count(), firing.len(), "each alert has its case");
-        for (alert, series, values, labels) in firing {
-            let (_, rule) = rules.split_once(&format!("alert: {alert}\n")).unwrap();
-            let severity = rule.split("severity: ").nth(1).unwrap().lines().next().unwrap();
-            let labels = [&format!("severity: {severity}"), labels].map(str::to_owned).join(", ");
-            text += &format!(
-                "  - interval: 1m\n    input_series:\n      - {{series: '{series}', values: '{values}'}}\n    \
-                 promql_expr_test:\n      - expr: 'count by (alertname, severity, server, reason, status) \
-                 (ALERTS{{alertname=\"{alert}\",alertstate=\"firing\"}})'\n        eval_time: 75m\n        exp_samples:\n          \
-                 - {{labels: '{{alertname=\"{alert}\", {}}}', value: 1}}\n",
-                labels.trim_end_matches(", ").replace(": ", "=\"").replace(", ", "\", ") + "\"",
-            );
+        // `OutboxdGone` fires only in a group without any relay, and then has no `instance`.
+        for group in [&firing[..1], &firing[1..]] {
+            let (mut inputs, mut tests) = (String::new(), String::new());
+            for &(alert, series, values, labels) in group {
+                let (_, rule) = rules.split_once(&format!("alert: {alert}\n")).unwrap();
+                let severity = rule.split("severity: ").nth(1).unwrap().lines().next().unwrap();
+                let labels = [&format!("severity: {severity}"), labels].map(str::to_owned).join(", ");
+                inputs += &input_series(alert, series, values);
+                tests += &format!(
+                    "      - expr: 'count by (alertname, severity, server, reason, status) \
+                     (ALERTS{{alertname=\"{alert}\",alertstate=\"firing\",instance=~\"{alert}|\"}})'\n        \
+                     eval_time: 75m\n        exp_samples:\n          \
+                     - {{labels: '{{alertname=\"{alert}\", {}}}', value: 1}}\n",
+                    labels.trim_end_matches(", ").replace(": ", "=\"").replace(", ", "\", ") + "\"",
+                );
+            }
+            text += &format!("  - interval: 1m\n    input_series:\n{inputs}    promql_expr_test:\n{tests}");
         }
         let file = temp_path();
         fs::write(&file, &text).unwrap();

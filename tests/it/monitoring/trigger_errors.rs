@@ -62,7 +62,7 @@ fn a_payload_in_a_trigger_warning_does_not_reach_the_applications_log() {
     assert!(!lines.iter().any(|it| it.contains(PAYLOAD)), "{lines:?}");
 }
 
-/// These tests run a relay and nine commands for each kind of error.
+/// These tests run a relay for each kind of error.
 mod slow {
     use super::*;
 
@@ -89,7 +89,7 @@ mod slow {
         let condition =
             "new.status = 'PUBLISHED' and to_tsquery(new.payload || ' ' || new.payload) is not null";
         let outside = dies_of("null").replace("new.status = 'PUBLISHED'", condition);
-        for (trigger, words) in inside.into_iter().chain([(outside, "SQLSTATE 42601")]) {
+        for (case, (trigger, words)) in inside.into_iter().chain([(outside, "SQLSTATE 42601")]).enumerate() {
             let mut world = World::new();
             let queue = world.queue();
             let id = world.insert(&queue, PAYLOAD);
@@ -108,7 +108,7 @@ mod slow {
             assert!(noted.contains(&words.replace("\\\"", "\"")), "{trigger}: {noted}");
             told.push(noted);
             let shown = id.to_string();
-            for command in [
+            let commands = [
                 &["once", "-vv"][..],
                 &["once", "--json"],
                 &["list"],
@@ -118,7 +118,10 @@ mod slow {
                 &["status"],
                 &["status", "--json"],
                 &["check"],
-            ] {
+            ];
+            // The commands describe an error as the relay does, so two cases are enough for them. The first has the
+            // payload in the server's message, and the second in its detail and context.
+            for command in commands.into_iter().filter(|_| case < 2) {
                 let output = world.outboxd(command);
                 assert!(output.code.is_some_and(|code| code != 70), "{command:?}: {output:?}");
                 told.extend([output.stdout, output.stderr]);

@@ -66,79 +66,81 @@ fn hold_a_send(world: &mut World, queue: &str) -> Proc {
     relay
 }
 
-/// These tests start several servers.
+fn one_run_erases_the_finished_events_and_the_reminders_of_one_customer_and_no_other(world: &mut World) {
+    for recipe in recipes() {
+        world.sql("truncate event_outbox");
+        write_needless_events(world, 3);
+        write_needless_events(world, 33);
+        world.insert("order.paid", "no JSON");
+        assert_eq!(erase(purger(world), recipe).unwrap(), NONE);
+
+        let sql = "select count(*), count(*) filter (where payload like '%33%') from event_outbox";
+        let kept = world.client.query_one(sql, &[]).unwrap();
+        assert_eq!((kept.get(0), kept.get(1)), (5_i64, 4_i64));
+    }
+}
+
+/// The erasure once deleted a cancellation before billing had it, so billing went on charging.
+fn an_unsent_event_is_shown_and_is_erased_only_after_it_has_finished(world: &mut World) {
+    let unsent = [
+        ("backing-off", "status = 'FAILED', fail_count = 1, available_at = now() + '10 minutes'"),
+        ("dead", "status = 'DEAD', fail_count = 3"),
+        ("due", "available_at = now() - interval '5 seconds'"),
+        ("new", "available_at = null"),
+        ("unconfirmed", "last_error = 'no confirm', available_at = now() + '10 minutes'"),
+    ];
+    let event_ids = unsent.map(|(event_id, _)| event_id);
+    for recipe in recipes() {
+        let queue = world.queue();
+        for (event_id, assignments) in unsent {
+            append(world, event_id, "subscription.cancelled", 3);
+            change(world, event_id, assignments);
+        }
+        write_needless_events(world, 3);
+        assert_eq!(erase(purger(world), recipe).unwrap(), event_ids);
+
+        world.sql("update event_outbox set available_at = null");
+        world.once(&["--min-age", "0s", "--routing-key", &queue], 0);
+        assert_eq!(erase(purger(world), recipe).unwrap(), ["dead"]);
+
+        assert_eq!(world.outboxd(&["retry", "--id", "event:dead"]).code, Some(0));
+        world.once(&["--min-age", "0s", "--routing-key", &queue], 0);
+        assert_eq!(erase(purger(world), recipe).unwrap(), NONE);
+
+        let mut arrivals = world.arrivals(&queue);
+        arrivals.sort();
+        assert_eq!(arrivals, event_ids);
+        assert!(world.client.query("select from event_outbox", &[]).unwrap().is_empty());
+    }
+}
+
+fn an_event_that_is_being_sent_is_left_for_the_next_run(world: &mut World) {
+    let queue = world.queue();
+    append(world, "cancellation", "subscription.cancelled", 3);
+    let _relay = hold_a_send(world, &queue);
+    world.sql("alter role outbox_purger set lock_timeout = '1s'");
+    for recipe in recipes() {
+        assert_eq!(erase(purger(world), recipe).unwrap(), ["cancellation"]);
+    }
+
+    world.release_settles();
+    world.wait_for_published(1);
+    assert_eq!(erase(purger(world), recipes()[0]).unwrap(), NONE);
+    assert_eq!((world.arrivals(&queue).len(), world.published()), (1, 0));
+}
+
+/// This test starts several servers.
 mod slow {
     use super::*;
 
+    /// The cases share their servers.
     #[test]
-    fn one_run_erases_the_finished_events_and_the_reminders_of_one_customer_and_no_other() {
+    fn the_recipes_erase_only_the_events_of_one_customer_that_no_consumer_waits_for() {
         with_each_layout(|world| {
-            for recipe in recipes() {
-                world.sql("truncate event_outbox");
-                write_needless_events(world, 3);
-                write_needless_events(world, 33);
-                world.insert("order.paid", "no JSON");
-                assert_eq!(erase(purger(world), recipe).unwrap(), NONE);
-
-                let sql = "select count(*), count(*) filter (where payload like '%33%') from event_outbox";
-                let kept = world.client.query_one(sql, &[]).unwrap();
-                assert_eq!((kept.get(0), kept.get(1)), (5_i64, 4_i64));
-            }
-        });
-    }
-
-    /// The erasure once deleted a cancellation before billing had it, so billing went on charging.
-    #[test]
-    fn an_unsent_event_is_shown_and_is_erased_only_after_it_has_finished() {
-        let unsent = [
-            ("backing-off", "status = 'FAILED', fail_count = 1, available_at = now() + '10 minutes'"),
-            ("dead", "status = 'DEAD', fail_count = 3"),
-            ("due", "available_at = now() - interval '5 seconds'"),
-            ("new", "available_at = null"),
-            ("unconfirmed", "last_error = 'no confirm', available_at = now() + '10 minutes'"),
-        ];
-        let event_ids = unsent.map(|(event_id, _)| event_id);
-        with_each_layout(|world| {
-            for recipe in recipes() {
-                let queue = world.queue();
-                for (event_id, assignments) in unsent {
-                    append(world, event_id, "subscription.cancelled", 3);
-                    change(world, event_id, assignments);
-                }
-                write_needless_events(world, 3);
-                assert_eq!(erase(purger(world), recipe).unwrap(), event_ids);
-
-                world.sql("update event_outbox set available_at = null");
-                world.once(&["--min-age", "0s", "--routing-key", &queue], 0);
-                assert_eq!(erase(purger(world), recipe).unwrap(), ["dead"]);
-
-                assert_eq!(world.outboxd(&["retry", "--id", "event:dead"]).code, Some(0));
-                world.once(&["--min-age", "0s", "--routing-key", &queue], 0);
-                assert_eq!(erase(purger(world), recipe).unwrap(), NONE);
-
-                let mut arrivals = world.arrivals(&queue);
-                arrivals.sort();
-                assert_eq!(arrivals, event_ids);
-                assert!(world.client.query("select from event_outbox", &[]).unwrap().is_empty());
-            }
-        });
-    }
-
-    #[test]
-    fn an_event_that_is_being_sent_is_left_for_the_next_run() {
-        with_each_layout(|world| {
-            let queue = world.queue();
-            append(world, "cancellation", "subscription.cancelled", 3);
-            let _relay = hold_a_send(world, &queue);
-            world.sql("alter role outbox_purger set lock_timeout = '1s'");
-            for recipe in recipes() {
-                assert_eq!(erase(purger(world), recipe).unwrap(), ["cancellation"]);
-            }
-
-            world.release_settles();
-            world.wait_for_published(1);
-            assert_eq!(erase(purger(world), recipes()[0]).unwrap(), NONE);
-            assert_eq!((world.arrivals(&queue).len(), world.published()), (1, 0));
+            an_unsent_event_is_shown_and_is_erased_only_after_it_has_finished(world);
+            one_run_erases_the_finished_events_and_the_reminders_of_one_customer_and_no_other(world);
+            world.sql("truncate event_outbox");
+            an_event_that_is_being_sent_is_left_for_the_next_run(world);
         });
     }
 }

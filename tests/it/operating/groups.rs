@@ -106,8 +106,9 @@ fn a_retry_command_names_the_reason_only_if_that_selects_the_same_events() {
         // `retry` refuses the name of a reason as `--error`.
         (&["Denied"], &[""]),
     ];
+    let mut world = World::new();
     for (errors, expected) in cases {
-        let mut world = World::new();
+        world.sql("delete from event_outbox; drop table if exists before");
         let ids = refused(&mut world, "DEAD", "t", &Vec::from_iter(errors.iter().copied().map(Some)));
         let status = json(&world, &["status"]);
         let groups = status["refusals"]["groups"].as_array().unwrap();

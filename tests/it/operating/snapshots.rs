@@ -41,6 +41,8 @@ fn status_run_by_an_unprivileged_role_tells_certain_from_possible_vacuum_blocker
         assert!(line_of(&text, &repeater).contains("is a possible cause"), "{text}");
         assert!(advises_to_end(&text, &writer) && !advises_to_end(&text, &repeater), "{text}");
         assert_eq!(line_of(&text, &reader), "");
+        let only_warns = text.contains("\nwarning  snapshots ") && text.contains("\n0 errors");
+        assert!(command == "status" || only_warns, "{text}");
     }
     let status: Value = serde_json::from_str(&run("watcher", &["status", "--json"])).unwrap();
     let certain = |pid: &str| {

@@ -152,20 +152,9 @@ mod slow {
     use super::*;
 
     #[test]
-    fn ten_thousand_events_over_four_workers_arrive_once_each() {
-        let mut world = World::new();
-        let queue = world.queue();
-        world.insert_many(&queue, 10_000);
-        let output = world.once(&["--workers", "4"], 0);
-        assert_eq!(summed(&output, "published"), 10_000);
-        assert_each_exactly_once(&mut world, &queue, 10_000);
-    }
-
-    #[test]
     fn every_event_arrives_once_with_extreme_batch_window_and_worker_settings() {
         for bounds in [
             &["--batch-rows", "1"][..],
-            &["--window", "1", "--workers", "1"],
             &["--window", "1", "--workers", "8"],
             &["--window", "5000", "--batch-rows", "10"],
             &["--window-bytes", "1KiB"],

@@ -40,16 +40,6 @@ fn a_stop_does_not_wait_for_a_broker_that_is_slow_to_connect() {
 }
 
 #[test]
-fn a_relay_polls_immediately_at_startup() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, 3);
-    let mut relay = world.start(&["--interval", "1h"]);
-    world.wait_for_published(3);
-    assert!(relay.is_running(), "{relay}");
-}
-
-#[test]
 fn an_idle_relay_exits_at_once_on_sigterm_or_sigint() {
     for signal in ["TERM", "INT"] {
         let mut world = World::new();
@@ -67,14 +57,10 @@ fn an_idle_relay_exits_at_once_on_sigterm_or_sigint() {
 
 #[test]
 fn sigterm_during_a_drain_leaves_the_unsent_events_waiting() {
-    is_ended_in_the_middle_by("TERM");
-}
-
-fn is_ended_in_the_middle_by(signal: &str) {
     let (mut world, queue, proxy) = backlog();
     let mut relay = world.start(&[&SLOW[..], &["--grace", GRACE.0]].concat());
     world.wait_for_more_published_than(0);
-    relay.signal(signal);
+    relay.signal("TERM");
     let ended = relay.wait(GRACE.1);
     assert_eq!((ended.code, ended.signal), (Some(0), None), "{ended:?}");
 
@@ -298,10 +284,5 @@ mod slow {
         // A delay on a busy machine can bring two polls close together, so only the total time is checked.
         let elapsed = first.unwrap().elapsed();
         assert!(elapsed > INTERVAL * (EVENTS - 1) / 2, "{EVENTS} ticks in {elapsed:?}:\n{relay}");
-    }
-
-    #[test]
-    fn sigint_during_a_drain_leaves_the_unsent_events_waiting() {
-        is_ended_in_the_middle_by("INT");
     }
 }

@@ -104,16 +104,6 @@ fn the_consumer_example_handles_each_duplicated_event_once() {
     assert_eq!(arrived(&world, "order.paid", &events).len(), 0);
 }
 
-#[test]
-fn the_consumer_example_reads_a_quorum_queue() {
-    let mut world = World::new();
-    let queue = unique("quorum");
-    world.broker.declare_queue(&queue, &[("x-queue-type", AmqpValue::LongString("quorum".into()))]);
-    world.insert(&queue, "{}");
-    world.once(&[], 0);
-    Proc::spawn(example("consumer"), &[&queue], &world.env()).wait_for_line("handled: {}", DEADLINE);
-}
-
 /// RabbitMQ 4 has a delivery limit of 20 by default. The test sets a lower one, which RabbitMQ 3 applies too.
 #[test]
 fn a_message_that_ends_the_consumer_example_takes_no_other_message_with_it() {

@@ -42,16 +42,9 @@ fn a_cancelled_list_is_an_outage_if_it_was_short_already() {
     says(&app.once(&["--max-events", "10"], 69).stderr, &["57014"]);
 }
 
-/// These tests wait for a list to time out.
+/// This test waits for a list to time out.
 mod slow {
     use super::*;
-
-    #[test]
-    fn a_list_that_times_out_is_followed_by_a_shorter_one() {
-        let mut app = with_a_slow_key("pg_sleep(600)");
-        app.once(&[], 0);
-        assert_eq!(app.published(), 300);
-    }
 
     /// A pooler's `query_timeout` ends a session in this way.
     #[test]

@@ -41,7 +41,6 @@ fn a_time_without_a_zone_is_refused_until_time_zone_is_set() {
         ("available_at", "day"),
         ("available_at", "day at time zone 'UTC'"),
         ("expired_at", "least(at, day::timestamp at time zone 'UTC')"),
-        ("expired_at", "extra"),
         ("expired_at", "extra::timestamptz"),
         ("expired_at", "extra::jsonb ->> 'until'"),
         ("expired_at", "moment"),
@@ -50,8 +49,10 @@ fn a_time_without_a_zone_is_refused_until_time_zone_is_set() {
         ("payload", "json_build_object('at', at::timestamptz)"),
     ] {
         app.configure(&app.source(&[(key, sql)]));
-        app.assert_refused(&format!("without a time zone (in {key})"));
+        says(&app.once(&[], 78).stderr, &[&format!("without a time zone (in {key})")]);
     }
+    app.configure(&app.source(&[("expired_at", "extra")]));
+    app.assert_refused("without a time zone (in expired_at)");
 
     let reminder = app.source(&[("pending", "not sent and at <= now()")]);
     app.configure(&reminder);

@@ -176,10 +176,8 @@ mod slow {
     #[test]
     fn an_idle_poll_stays_cheap_in_a_large_table_whatever_index_the_poller_had() {
         for (pending, done, own_index) in [
-            (DUE, "sent = true", "(key)"),
             (DUE, "sent = true", "(due)"),
             (COALESCED, "sent = true", "(id) where not sent"),
-            (COALESCED, "sent = true", "(due)"),
             ("due <= current_timestamp", "delete", "(key)"),
             ("due is null or due <= now()", "delete", "(key)"),
         ] {

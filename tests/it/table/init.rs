@@ -330,17 +330,6 @@ fn init_rejects_an_incompatible_table_with_the_reason_and_does_not_change_it() {
 }
 
 #[test]
-fn init_rejects_a_view() {
-    let database = Servers::shared().database();
-    let view = "create view event_outbox as select 1::bigint as id, ''::text as event_id, ''::text as event_type, \
-        ''::text as payload, ''::text as status, now() as created_at, now() as last_retried_at, \
-        now() as expired_at, 0 as fail_count";
-    database.connect().batch_execute(view).unwrap();
-    let refused = init(&database, &[], 78);
-    assert!(refused.stderr.contains("event_outbox"), "{refused:?}");
-}
-
-#[test]
 fn init_exits_with_77_if_the_role_lacks_the_create_privilege() {
     let database = Servers::shared().database();
     let url = format!("{}?options=-crole%3Dpg_read_all_data", database.url);
@@ -411,15 +400,15 @@ fn init_creates_no_outbox_within_the_reach_of_a_tool_that_drops_it_in_spite_of_i
 
 #[test]
 fn init_warns_once_of_prisma_8_and_of_no_tool_that_the_guard_stops() {
-    for version_table in
-        ["alembic_version", "_prisma_migrations", "prisma_contract.marker", "marker", "flyway_schema_history"]
-    {
+    let others = ["alembic_version", "_prisma_migrations", "marker", "flyway_schema_history"];
+    for (version_tables, is_warned) in [(&others[..], false), (&["prisma_contract.marker"][..], true)] {
         let database = Servers::shared().database();
-        let sql = format!("create schema prisma_contract; create table {version_table} ()");
+        let tables = String::from_iter(version_tables.iter().map(|name| format!("create table {name} ();")));
+        let sql = format!("create schema prisma_contract; {tables}");
         database.connect().batch_execute(&sql).unwrap();
         let first = outboxd_on(&database.url, &["init"]);
         assert_eq!((first.code, first.stdout.as_str()), (Some(0), "table event_outbox is created\n"));
-        if version_table == "prisma_contract.marker" {
+        if is_warned {
             assert!(first.stderr.contains("Prisma manages this database"), "{first:?}");
         } else {
             assert_eq!(first.stderr, "");

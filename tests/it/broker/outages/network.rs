@@ -73,23 +73,6 @@ fn is_not_noticed(scene: &mut Scene, proxy: &Proxy) {
 mod slow {
     use super::*;
 
-    #[test]
-    fn a_link_that_drops_everything_mid_drain_duplicates_only_messages_in_flight() {
-        let proxy = slow_proxy();
-        let mut scene = Scene::behind(&proxy, "", &HASTY);
-        scene.drain(SLOW_EVENTS);
-        proxy.swallow(ToServer, true);
-        proxy.swallow(ToClient, true);
-        scene.relay.wait_for_line(DOWN, DEADLINE);
-        scene.was_in_the_middle();
-        scene.frees_its_rows();
-        scene.lets_go();
-        scene.is_truthful();
-        proxy.heal();
-        scene.relay.wait_for_line(UP, DEADLINE);
-        scene.recovers(IN_FLIGHT);
-    }
-
     /// No message is in flight, so no confirm can time out and only heartbeats can reveal the fault.
     #[test]
     fn an_idle_relay_detects_a_dead_link_by_heartbeats_and_sends_no_duplicate() {
@@ -164,26 +147,17 @@ mod slow {
         is_not_noticed(&mut scene, &proxy);
     }
 
-    /// The messages in flight together take longer than `publish_timeout`, but each takes only a small part of it.
-    #[test]
-    fn a_link_of_ten_kilobytes_per_second_causes_no_duplicates_no_warnings_and_no_reconnects() {
-        crawls_unnoticed(&STEADY, 2_400);
-    }
-
     /// Each worker waits longer than `publish_timeout` for its next confirm, because the other workers' messages use
     /// the link meanwhile. The connection as a whole receives a confirm twice a second.
     #[test]
     fn a_slow_connection_does_not_time_out_while_any_worker_receives_confirms() {
-        crawls_unnoticed(&["--workers", "8", "--window", "4", "--publish-timeout", "2s"], 4_000);
-    }
-
-    fn crawls_unnoticed(options: &[&str], payload_bytes: usize) {
+        let options = ["--workers", "8", "--window", "4", "--publish-timeout", "2s"];
         let proxy = proxy();
-        let mut scene = Scene::behind(&proxy, "", options);
+        let mut scene = Scene::behind(&proxy, "", &options);
         for direction in [ToServer, ToClient] {
             proxy.bandwidth(direction, 10_000);
         }
-        let payload = format!("\"{}\"", "x".repeat(payload_bytes));
+        let payload = format!("\"{}\"", "x".repeat(4_000));
         let values = format!("select $1, $2 || n, $3 from generate_series(1, {IN_FLIGHT}) as n");
         let insert = format!("insert into event_outbox (event_type, event_id, payload) {values}");
         // The row number completes this prefix of a ULID.

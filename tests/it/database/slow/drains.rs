@@ -54,16 +54,7 @@ fn confirms_are_recorded_even_if_the_session_of_their_claim_is_terminated() {
 }
 
 #[test]
-fn a_database_that_restarts_in_a_drain_loses_nothing() {
-    is_ended_in_a_drain(Postgres::stop);
-}
-
-#[test]
 fn a_database_that_is_killed_in_a_drain_loses_nothing() {
-    is_ended_in_a_drain(Postgres::kill);
-}
-
-fn is_ended_in_a_drain(end: fn(&mut Postgres)) {
     // A crash may lose commits that were not flushed, and their events would be sent again.
     let mut server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
@@ -71,7 +62,7 @@ fn is_ended_in_a_drain(end: fn(&mut Postgres)) {
     world.insert_many(&queue, EVENTS);
     let mut relay = world.start(&RUN);
     is_draining(&mut world);
-    end(&mut server);
+    server.kill();
     relay.wait_for_line("sending is paused until it ends, and events use up no attempts", DEADLINE);
     server.restart();
     world.client = world.database.connect();

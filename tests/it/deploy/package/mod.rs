@@ -154,9 +154,7 @@ mod slow {
         }
     }
 
-    #[test]
-    fn an_edited_config_file_is_kept_until_the_package_is_purged() {
-        let package = Package::build();
+    fn assert_an_edited_config_file_is_kept_until_the_purge(package: &Package) {
         let root = package.folder.path().join("root");
         for folder in ["var/lib/dpkg/updates", "var/lib/dpkg/info", "var/lib/dpkg/triggers", "var/log"] {
             fs::create_dir_all(root.join(folder)).unwrap();
@@ -254,28 +252,7 @@ mod slow {
         assert!(restarts.contains("try-restart outboxd.service 'outboxd@*.service'"), "{restarts}");
         says_its_version(&root.join("usr/bin/outboxd"));
         verify(&root.join("usr/lib/systemd/system"), &root.join("usr/bin/outboxd"));
-    }
-
-    #[test]
-    fn packaging_a_prebuilt_binary_warns_that_the_package_has_no_man_pages() {
-        let folder = tempfile::tempdir().unwrap();
-        let packed = output(
-            Command::new("sh")
-                .arg("packaging/deb.sh")
-                // Any program will do, and a small one is packed sooner.
-                .env("BINARY", "/bin/true")
-                .env("CARGO", "false")
-                .env("OUT", folder.path())
-                .env("COMPRESSION", "none"),
-        );
-        let warning = String::from_utf8_lossy(&packed.stderr);
-        assert!(packed.status.success() && warning.contains("no man pages"), "{packed:?}");
-        let package = Package { folder, path: String::from_utf8_lossy(&packed.stdout).trim_end().into() };
-        let contents = package.deb(&["-c"]);
-        assert!(
-            contents.contains("/usr/bin/outboxd\n") && !contents.contains("/usr/share/man"),
-            "{contents}"
-        );
+        assert_an_edited_config_file_is_kept_until_the_purge(&package);
     }
 
     #[test]
@@ -284,18 +261,26 @@ mod slow {
         let binary = folder.path().join("outboxd");
         fs::copy("/bin/true", &binary).unwrap();
         let mut bytes = fs::read(&binary).unwrap();
-        for (elf_machine, architecture) in [(62, "amd64"), (183, "arm64")] {
-            bytes[18] = elf_machine;
-            fs::write(&binary, &bytes).unwrap();
-            let path = succeeds(
-                Command::new("sh")
-                    .arg("packaging/deb.sh")
-                    .env("BINARY", &binary)
-                    .env("OUT", folder.path())
-                    .env("COMPRESSION", "none"),
-            );
-            let field = succeeds(Command::new("dpkg-deb").args(["-f", path.trim_end(), "Architecture"]));
-            assert_eq!(field.trim_end(), architecture);
-        }
+        let (elf_machine, other) = if architecture() == "arm64" { (62, "amd64") } else { (183, "arm64") };
+        bytes[18] = elf_machine;
+        fs::write(&binary, &bytes).unwrap();
+        let packed = output(
+            Command::new("sh")
+                .arg("packaging/deb.sh")
+                .env("BINARY", &binary)
+                .env("CARGO", "false")
+                .env("OUT", folder.path())
+                .env("COMPRESSION", "none"),
+        );
+        // A prebuilt binary is packed without cargo, and so without man pages.
+        let warning = String::from_utf8_lossy(&packed.stderr);
+        assert!(packed.status.success() && warning.contains("no man pages"), "{packed:?}");
+        let package = Package { folder, path: String::from_utf8_lossy(&packed.stdout).trim_end().into() };
+        assert_eq!(package.deb(&["-f", "Architecture"]).trim_end(), other);
+        let contents = package.deb(&["-c"]);
+        assert!(
+            contents.contains("/usr/bin/outboxd\n") && !contents.contains("/usr/share/man"),
+            "{contents}"
+        );
     }
 }

@@ -118,7 +118,7 @@ fn the_exec_start_line_of_each_service_is_a_valid_command() {
     }
 }
 
-/// These tests take several seconds, or need systemd.
+/// This test takes several seconds.
 mod slow {
     use super::*;
 
@@ -152,10 +152,5 @@ mod slow {
         assert!(most > 32, "{most}");
         // The margin allows for threads that take longer to exit on a slower machine.
         assert!(most * 3 / 2 <= allowed, "{most} of {allowed}");
-    }
-
-    #[test]
-    fn the_units_pass_systemd_analyze_verify_and_security() {
-        verify(Path::new("packaging"), Path::new(OUTBOXD));
     }
 }

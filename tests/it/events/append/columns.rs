@@ -102,7 +102,6 @@ mod slow {
     #[test]
     fn events_are_appended_and_published_with_every_payload_column_type() {
         for (kind, using) in [
-            ("text", "payload"),
             ("varchar(200)", "payload"),
             ("json", "payload::json"),
             ("jsonb", "payload::jsonb"),

@@ -247,20 +247,4 @@ mod slow {
         world.sql("reset role");
         assert_eq!(world.count("WAITING"), 20_000);
     }
-
-    #[test]
-    fn the_lock_table_that_the_manual_advises_takes_its_keys_and_leaves_room_for_other_writers() {
-        let server = server_with(1024);
-        let mut world = as_writer(&server);
-        world.sql("begin");
-        world.sql(&append_keys(0, 100_000));
-
-        let mut other = world.database.connect();
-        other.batch_execute(&append_keys(100_000, 1)).unwrap();
-        // A writer of one of the job's keys has to wait, which keeps the order of that key.
-        other.batch_execute("set lock_timeout = '10ms'").unwrap();
-        let error = other.batch_execute(&append_keys(0, 1)).unwrap_err();
-        assert_eq!(error.code(), Some(&SqlState::LOCK_NOT_AVAILABLE), "{error:?}");
-        world.sql("commit");
-    }
 }

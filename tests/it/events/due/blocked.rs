@@ -61,7 +61,7 @@ mod slow {
         world.sql(&format!(
             "insert into event_outbox (event_id, event_type, payload, ordering_key, status)
             select 'e' || n, '{queue}', '{{}}', 'blocked', case n when 0 then 'DEAD' else 'WAITING' end
-            from generate_series(0, 200000) as n"
+            from generate_series(0, 201000) as n"
         ));
         let (mut first, mut second) = (world.database.connect(), world.database.connect());
         let lock = "select from event_outbox where id = any($1) for update";
@@ -82,15 +82,12 @@ mod slow {
             published += events;
             world.wait_for_published_by(&relay, published);
         }
+        relay.kill();
+        an_idle_once_counts_only_a_part_of_very_many_blocked_events(&world);
     }
 
-    #[test]
-    fn an_idle_once_counts_only_a_part_of_very_many_blocked_events() {
-        let mut world = World::new();
-        world.sql(
-            "insert into event_outbox (event_id, event_type, payload, ordering_key, status)
-            select 'e' || n, 't', '{}', 'k', case n when 0 then 'DEAD' else 'WAITING' end from generate_series(0, 201000) as n",
-        );
+    /// This case shares the large table of the test above.
+    fn an_idle_once_counts_only_a_part_of_very_many_blocked_events(world: &World) {
         let summary: Value =
             serde_json::from_str(&world.once(&["--json", "--min-age", "0s"], 0).stdout).unwrap();
         assert_eq!(

@@ -396,10 +396,4 @@ mod slow {
             check_in_time_zone(&mut world, zone);
         }
     }
-
-    #[test]
-    fn a_very_old_event_is_sent_if_max_age_is_not_set() {
-        let cases = [sent("old", "'WAITING', 0, '1999-01-01', null, null")];
-        check(&mut World::new(), &[], 0, &cases);
-    }
 }

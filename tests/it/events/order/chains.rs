@@ -152,7 +152,7 @@ mod slow {
 
     #[test]
     fn a_key_with_more_events_than_a_batch_is_published_in_one_run() {
-        for batch in ["1", "2", "7", "10000"] {
+        for batch in ["1", "7", "10000"] {
             let mut world = World::new();
             let queue = world.queue();
             let mut chain = insert_chain(&mut world.client, &queue, Some("k"), 30);

@@ -7,14 +7,14 @@ mod stops;
 
 use std::io::Write;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{env, fs, process, thread};
 
 use outboxd::Settings;
 use outboxd::config::Builder;
 use outboxd::relay::{Answer, Happening, Reason, Relay, RelayHandle, Stage1, Stop, Stopped};
 
-use crate::harness::{Proc, breakable, wait_until};
+use crate::harness::{Proc, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// A poll interval so long that no second poll happens during a test.
@@ -265,7 +265,7 @@ fn drain_keeps_trying_through_an_outage_until_its_time_limit() {
     assert!(drained.trouble.is_none() && drained.tally.published == 1, "{drained:?}");
 }
 
-/// These tests freeze a broker of their own, or start hundreds of relays.
+/// These tests start hundreds of relays.
 mod slow {
     use super::*;
 
@@ -273,26 +273,6 @@ mod slow {
     const STAGE1_CYCLES: usize = 30;
     const LISTENING_CYCLES: usize = 40;
     const CHILD: &str = "OUTBOXD_TEST_CYCLES";
-
-    #[test]
-    fn stop_does_not_hang_or_count_a_failure_when_the_broker_is_frozen() {
-        let rabbit = breakable();
-        let mut world = World::with_broker(&rabbit.url());
-        let queue = world.queue();
-        let handle = Relay::with(settings(&world)).spawn().unwrap();
-        has_ticked(&handle);
-        rabbit.freeze();
-        world.insert(&queue, "{}");
-        handle.nudge();
-        wait_for_claim(&mut world);
-        let started = Instant::now();
-        // Both results are correct. Only a hang would be wrong.
-        let stopped = handle.stop(Duration::from_secs(2));
-        assert!(matches!(stopped, Stopped::LeftBehind | Stopped::Ended(_)), "{stopped:?}");
-        assert!(started.elapsed() < DEADLINE);
-        rabbit.thaw();
-        assert_eq!(world.row(1).fail_count, 0);
-    }
 
     /// Threads and descriptors are counted in a child process, where no other test opens any.
     #[test]

@@ -47,18 +47,20 @@ fn the_runbooks_lead_through_a_missing_binding_a_full_queue_and_an_outage_of_the
     fill_the_queue(&mut shop, &mut on_call);
     stop_the_broker(&mut shop, &mut on_call);
     send_a_message_by_hand(&mut shop, &mut on_call);
-}
 
-#[test]
-fn only_the_mailer_gets_a_password_reset_and_only_the_audit_notices_a_lost_binding_beside_another() {
-    let mut shop = Shop::set_up();
     shop.machine.broker().declare_queue("everything", &[]);
     shop.machine.broker().bind("everything", "orders", "#");
     send_a_password_reset(&mut shop);
+    lose_the_binding_beside_another(&mut shop);
+}
 
+/// The other queue still takes the events, so only the audit notices the loss.
+fn lose_the_binding_beside_another(shop: &mut Shop) {
     let audit = shop.machine.read("/etc/cron.d/outboxd-audit");
     shop.machine.broker().unbind("billing", "orders", "order.#");
-    shop.append("order.paid");
+    shop.sql(&format!(
+        "select outbox_append('order.paid', '{{}}', 'order-' || n) from generate_series(1, {ORDERS}) as n"
+    ));
     shop.wait_until_published();
     assert!(shop.calls_uptime_service(&audit), "the consumer may only be behind");
     shop.sql(

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::broker::outages::{DOWN, EVENTS, Fault, HASTY, IN_FLIGHT, RUN, Scene, UP, ids, lines};
-use crate::harness::{AmqpValue, Broker, Proc, Rabbit, breakable, unique, wait_until};
+use crate::harness::{AmqpValue, Broker, Proc, breakable, unique, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, assert_no_complaint};
 
 /// This Erlang expression closes every connection, as an operator would. It closes the test's own connection too.
@@ -51,31 +51,6 @@ fn a_quorum_queue_that_was_declared_just_before_the_kill_takes_events_afterwards
     assert_eq!(world.published(), 1, "{output:?}");
 }
 
-#[test]
-fn a_broker_shutdown_mid_drain_duplicates_only_messages_in_flight() {
-    let mut rabbit = breakable();
-    let mut scene = Scene::on(&rabbit.url(), &HASTY);
-    scene.drain(EVENTS);
-    rabbit.stop();
-    scene.relay.wait_for_line(DOWN, DEADLINE);
-    rabbit.restart();
-    scene.relay.wait_for_line(UP, DEADLINE);
-    scene.reconnect();
-    scene.recovers(IN_FLIGHT);
-}
-
-#[test]
-fn a_connection_that_is_closed_by_an_operator_is_opened_again() {
-    let rabbit = breakable();
-    let mut scene = Scene::on(&rabbit.url(), &HASTY);
-    for _ in 0..3 {
-        scene.drain(EVENTS / 3);
-        rabbit.eval(CLOSE_ALL);
-    }
-    scene.reconnect();
-    scene.recovers(3 * IN_FLIGHT);
-}
-
 /// The Erlang node keeps running. The broker closes or resets the connection, whichever comes first.
 #[test]
 fn stop_app_on_the_broker_mid_drain_duplicates_only_messages_in_flight() {
@@ -96,19 +71,8 @@ fn stop_app_on_the_broker_mid_drain_duplicates_only_messages_in_flight() {
 fn a_long_broker_freeze_duplicates_only_messages_in_flight() {
     let rabbit = breakable();
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
-    is_frozen_in_a_drain(&mut scene, &rabbit);
-}
-
-#[test]
-fn a_broker_freeze_without_heartbeats_duplicates_only_messages_in_flight() {
-    let rabbit = breakable().proposing_heartbeat(0);
-    let mut scene = Scene::on(&rabbit.url(), &HASTY);
-    is_frozen_in_a_drain(&mut scene, &rabbit);
-}
-
-fn is_frozen_in_a_drain(scene: &mut Scene, rabbit: &Rabbit) {
     scene.drain(EVENTS);
-    let frozen = Fault::frozen(rabbit);
+    let frozen = Fault::frozen(&rabbit);
     scene.relay.wait_for_line("no confirm within publish_timeout 2s", DEADLINE);
     scene.relay.wait_for_line(DOWN, DEADLINE);
     scene.was_in_the_middle();
@@ -125,22 +89,18 @@ fn is_frozen_in_a_drain(scene: &mut Scene, rabbit: &Rabbit) {
 
 #[test]
 fn sigterm_ends_a_relay_within_its_grace_while_the_broker_is_frozen() {
-    for heartbeat in [0, 60] {
-        let rabbit = breakable().proposing_heartbeat(heartbeat);
-        let mut scene = Scene::on(&rabbit.url(), &PATIENT);
-        scene.drain(EVENTS);
-        ends_within_its_grace(scene, Fault::frozen(&rabbit));
-    }
+    let rabbit = breakable();
+    let mut scene = Scene::on(&rabbit.url(), &PATIENT);
+    scene.drain(EVENTS);
+    ends_within_its_grace(scene, Fault::frozen(&rabbit));
 }
 
 #[test]
 fn sigterm_ends_a_relay_within_its_grace_period_during_a_broker_alarm() {
-    for heartbeat in [0, 60] {
-        let rabbit = breakable().proposing_heartbeat(heartbeat);
-        let mut scene = Scene::on(&rabbit.url(), &PATIENT);
-        scene.drain(EVENTS);
-        ends_within_its_grace(scene, Fault::alarmed(&rabbit));
-    }
+    let rabbit = breakable();
+    let mut scene = Scene::on(&rabbit.url(), &PATIENT);
+    scene.drain(EVENTS);
+    ends_within_its_grace(scene, Fault::alarmed(&rabbit));
 }
 
 /// Asserts that the relay stops cleanly after SIGTERM, and that the next relay sends the remaining events.

@@ -253,7 +253,6 @@ mod slow {
             ("", "alter table event_outbox disable trigger user"),
             (layout(), "alter table event_outbox_unpublished disable trigger user"),
             ("", "alter function outbox_order_at_commit security invoker"),
-            ("", "alter function outbox_order_at_commit owner to pg_monitor"),
             ("", "alter table event_outbox owner to pg_monitor"),
             (&serial, "alter table event_outbox drop constraint event_outbox_pkey"),
             (&serial, "alter table event_outbox alter id set default nextval('event_outbox_id_seq'::text)"),

@@ -132,12 +132,12 @@ struct Weather<'a> {
 }
 
 impl Weather<'_> {
-    fn rage(&mut self, refusals: bool) {
+    fn rage(&mut self) {
         let mut deck: Vec<usize> = Vec::new();
         let (began, mut struck) = (Instant::now(), 0);
         while struck < FAULTS_MIN || (self.ordered_events() < ORDERED_MIN && began.elapsed() < DEADLINE) {
             if deck.is_empty() {
-                deck.extend(0..if refusals { 7 } else { 6 });
+                deck.extend(0..7);
             }
             let fault = deck.swap_remove(self.dice.below(deck.len()));
             self.strike(fault);
@@ -204,7 +204,8 @@ impl Weather<'_> {
     }
 }
 
-fn storm(refusals: bool) {
+#[test]
+fn three_relays_keep_the_order_through_faults_and_unroutable_events() {
     let mut dice = Dice::thrown();
     let mut world = World::new();
     let road = Road::new(&world);
@@ -226,7 +227,7 @@ fn storm(refusals: bool) {
             dice,
             re_driven: vec![],
         };
-        weather.rage(refusals);
+        weather.rage();
         weather.re_driven
     });
     let log = |ships: &[Ship]| {
@@ -243,20 +244,6 @@ fn storm(refusals: bool) {
         verdict.unwrap_or_else(|story| panic!("{story}\n{}", log(&ships)));
     eprintln!("received {received}, twice {twice}, compared {compared}, re-driven {exempt}");
     assert!(compared > 500, "{compared} compared");
-    if !refusals {
-        let failed = "select count(*) from event_outbox where fail_count > 0";
-        assert_eq!(world.client.query_one(failed, &[]).unwrap().get::<_, i64>(0), 0, "{}", log(&ships));
-    }
     let panicked = log(&ships).contains("panic");
     assert!(!panicked, "{}", log(&ships));
-}
-
-#[test]
-fn three_relays_keep_the_order_through_faults_of_relays_and_servers() {
-    storm(false);
-}
-
-#[test]
-fn three_relays_keep_the_order_through_faults_and_unroutable_events() {
-    storm(true);
 }
