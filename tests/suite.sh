@@ -32,11 +32,11 @@ step() {
 
 # tests TARGET ARGUMENT...: runs cargo's TARGET, and notes how to run each failed test again.
 tests() {
-    local target=$1 status=0
+    local target=$1 status=0 binary=${OUTBOXD_TEST_BINARY:+$(realpath -m "$OUTBOXD_TEST_BINARY")}
     shift
     "${cargo[@]}" test --locked "$target" -- "$@" | tee "$logs/last.log" || status=1
     sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$logs/last.log" | while read -r failed; do
-        echo "  ${OUTBOXD_TEST_BINARY:+OUTBOXD_TEST_BINARY=${OUTBOXD_TEST_BINARY@Q} }cargo test $target -- --exact $failed"
+        echo "  ${binary:+OUTBOXD_TEST_BINARY=${binary@Q} }cargo test $target -- --exact $failed"
     done >>"$logs/again"
     return $status
 }
@@ -57,17 +57,17 @@ chaos() {
     return 1
 }
 
-# Each of the quick tests copies and drops a database, which costs far less in memory than on a disk.
+# keep_data_in_memory GIB: most tests copy and drop a database, which costs far less in memory than on a disk.
 keep_data_in_memory() {
     local free_kib
     free_kib=$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 { print $4 }')
-    if [ -w /dev/shm ] && [ "${free_kib:-0}" -ge $((3 * 1024 * 1024)) ]; then
+    if [ -w /dev/shm ] && [ "${free_kib:-0}" -ge $(($1 * 1024 * 1024)) ]; then
         export OUTBOXD_TEST_DATA=${OUTBOXD_TEST_DATA:-/dev/shm}
     fi
 }
 
 fast() {
-    keep_data_in_memory
+    keep_data_in_memory 3
     step build "${cargo[@]}" test --locked --no-run || return
     step unit unit_tests
     step examples "${cargo[@]}" test --locked --doc || echo "  cargo test --doc" >>"$logs/again"
@@ -76,7 +76,11 @@ fast() {
 
 slow() {
     step build "${cargo[@]}" test --locked --no-run || return
-    step integration tests --test=it ::slow::
+    # The chaos run stays on the disk, so that a failure leaves its ledger there.
+    (
+        keep_data_in_memory 8
+        step integration tests --test=it ::slow::
+    )
     # The simulation gets the CPU time that the chaos run leaves.
     step simulation nice -n 19 "${cargo[@]}" test --locked --lib relay::tests::simulation >/dev/null &
     local simulation=$!

@@ -19,7 +19,7 @@ pub(super) const WELL: &str = "queue-2";
 pub(super) const SILENT: &str = "queue-3";
 
 /// An incident takes much longer than a random run, so it is played once for this many of those.
-const RUNS_PER_INCIDENT: u64 = 500;
+const RUNS_PER_INCIDENT: u64 = 2_000;
 
 pub(super) fn seeds() -> Range<u64> {
     match number("SIM_SEED") {
