@@ -232,13 +232,13 @@ impl Evidence {
     /// Returns whether the inbox would still have a row for this event if the consumer had handled it.
     pub(super) fn covers(&self, event: &Publication) -> bool {
         self.reaches(event)
-            && self.kept_since.is_none_or(|since| earliest_receipt(event) >= self.oldest.min(since))
+            && self.kept_since.is_none_or(|since| earliest_arrival(event) >= self.oldest.min(since))
     }
 
     /// Returns whether the event may predate the inbox's oldest row. The audit then cannot tell whether the event was
     /// never handled, or an unrecorded purge deleted its inbox row.
     pub(super) fn may_predate_inbox(&self, event: &Publication) -> bool {
-        self.reaches(event) && earliest_receipt(event) < self.oldest
+        self.reaches(event) && earliest_arrival(event) < self.oldest
     }
 
     /// Returns the approximate time from which the inbox shows whether an event was handled.
@@ -267,7 +267,7 @@ impl Publication {
 
 /// Returns the earliest time at which the consumer can have handled the event, which may be shortly before the event
 /// was marked PUBLISHED.
-fn earliest_receipt(event: &Publication) -> f64 {
+fn earliest_arrival(event: &Publication) -> f64 {
     event.created.max(event.published - SETTLE_SECONDS).min(event.published)
 }
 
