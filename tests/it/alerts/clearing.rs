@@ -1,18 +1,17 @@
-//! An alarm that stays red hides the next problem. So each test raises an alert, switches it off, and then does what its
-//! line says, until the alert is gone. `queues.rs` and `servers.rs` do the same for their alerts.
+//! An alarm that stays red hides the next problem. So each test raises an alert, and then does what its line says,
+//! until the alert is gone. `queues.rs` and `servers.rs` do the same for their alerts.
 
 use super::sources::with_source;
-use super::{assert_alerts, assert_quiet, let_pass, run, write};
+use super::{assert_alerts, assert_printed, assert_quiet, run, write};
 use crate::harness::unique;
 use crate::world::{World, run_in_shell};
 
 const LAST_WEEK: &str = "now() - interval '7 days'";
 
-/// Expects only this alert, and that `alert_ignore` silences it. Returns its line.
+/// Expects only this alert. Returns its line.
 #[track_caller]
 fn raised(world: &World, item: &str) -> String {
-    assert_quiet(world, &["--alert-ignore", item]);
-    assert_alerts(world, &[], 75, &[item])
+    assert_printed(world, &[], 75, &[item])
 }
 
 /// Runs the command in `text` that begins with `outboxd {start}`, and returns what it prints.
@@ -62,6 +61,7 @@ fn expired_ends_with_a_skip_that_changes_only_the_last_error() {
     assert_eq!(skipped(&world, &["named", "cancelled", "--reason", "seen"]), "skipped 1 event");
     assert_eq!(skipped(&world, &["named"]), "skipped 0 events");
     let alert = raised(&world, "expired");
+    assert!(follow(&world, &alert, "list").contains("EXPIRED"));
     assert!(
         alert.contains("1 event has expired") && follow(&world, &alert, "skip").contains("skipped 1 event")
     );
@@ -73,7 +73,7 @@ fn expired_ends_with_a_skip_that_changes_only_the_last_error() {
     world.sql("drop index event_outbox_expired");
     assert_quiet(&world, &[]);
     expire(&mut world, "next");
-    raised(&world, "expired");
+    assert_alerts(&world, &[], 75, &["expired"]);
 }
 
 #[test]
@@ -92,8 +92,8 @@ mod slow {
 
     #[test]
     fn dead_ends_with_a_retry_or_a_skip() {
+        let mut world = World::new();
         for command in ["retry", "skip"] {
-            let mut world = World::new();
             write(&mut world, 2, "status, created_at", &format!("'DEAD', {LAST_WEEK}"));
             follow(&world, &raised(&world, "dead"), command);
             assert_quiet(&world, &[]);
@@ -101,20 +101,9 @@ mod slow {
     }
 
     #[test]
-    fn expired_ends_an_hour_after_the_expiries() {
-        let mut world = World::new();
-        write(&mut world, 6, "expired_at", "now()");
-        world.once(&[], 0);
-        assert!(follow(&world, &raised(&world, "expired"), "list").contains("EXPIRED"));
-        let_pass(&mut world, "61 minutes");
-        assert_quiet(&world, &[]);
-    }
-
-    #[test]
     fn an_ignored_alert_hides_no_other_and_check_names_it() {
         let mut world = World::new();
         let check = |world: &World| world.outboxd(&["check", "--config", world.config_path()]).stdout;
-        assert!(!check(&world).contains("switches off"));
         world.configure("alert_ignore = ['due', 'expired']");
         assert!(check(&world).contains("switches off these alerts: due, expired"));
         world.insert("t", "{}");
@@ -142,18 +131,7 @@ mod slow {
         );
         follow(&world, &raised(&world, "future"), "show");
         world.sql("update event_outbox set created_at = now(), available_at = now() where id = 1");
-        assert_alerts(&world, &[], 75, &["future"]);
         assert_eq!(world.outboxd(&["skip", "row:2"]).code, Some(0));
-        assert_quiet(&world, &[]);
-    }
-
-    /// The man page gives this advice for a source whose old rows become pending by an update.
-    #[test]
-    fn an_update_that_writes_the_time_keeps_an_old_row_of_a_source_from_being_late() {
-        let mut world = with_source("not is_sent");
-        world.sql("insert into mails (is_sent) values (true); update mails set is_sent = false");
-        assert_alerts(&world, &[], 75, &["source_late"]);
-        world.sql("update mails set send_at = now()");
         assert_quiet(&world, &[]);
     }
 

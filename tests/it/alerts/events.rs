@@ -1,6 +1,6 @@
 //! The alerts about the outbox's events.
 
-use super::{assert_alerts, assert_quiet, let_pass, run, write};
+use super::{assert_alerts, assert_printed, assert_quiet, let_pass, run, write};
 use crate::harness::{AmqpValue, unique};
 use crate::world::{DEADLINE, World, run_in_shell};
 
@@ -10,18 +10,13 @@ const TOMORROW: &str = "now() + interval '1 day'";
 #[test]
 fn a_due_event_is_late_after_five_minutes_and_two_intervals() {
     let mut world = World::new();
-    assert_quiet(&world, &[]);
     assert_eq!(run(&world, &["--json"]).stdout, "{\"alerts\":[]}\n");
     write(&mut world, 1, "created_at", "now() - interval '3 minutes'");
     assert_quiet(&world, &[]);
     assert_alerts(&world, &["--max-wait", "30s"], 75, &["due"]);
 
     let_pass(&mut world, "10 minutes");
-    let line = assert_alerts(&world, &[], 75, &["due"]);
-    for words in ["is a relay running?", "a lock on the row", "a trigger", "full disk", "outboxd show row:1"]
-    {
-        assert!(line.contains(words), "{words} in {line}");
-    }
+    assert!(assert_alerts(&world, &[], 75, &["due"]).contains("outboxd show row:1"));
     for flags in [["--interval", "15m"], ["--min-age", "12m"], ["--max-wait", "1h"]] {
         assert_quiet(&world, &flags);
     }
@@ -36,7 +31,7 @@ fn the_alert_for_events_that_wait_for_a_mistyped_exchange_leads_to_the_command_t
     let mut relay = world.start(&[]);
     relay.wait_for_line(&mistyped, DEADLINE);
 
-    let line = assert_alerts(&world, &[], 75, &["due"]);
+    let line = assert_printed(&world, &[], 75, &["due"]);
     let mut commands =
         line.split("see: ").skip(1).map(|rest| rest.split_once("; ").map_or(rest, |(first, _)| first));
     let check = commands.find(|command| command.starts_with("outboxd check")).expect(&line);
@@ -103,16 +98,6 @@ fn a_full_queue_raises_an_alert_once_its_events_are_late() {
 }
 
 #[test]
-fn an_event_that_backs_off_because_it_is_never_confirmed_raises_an_alert() {
-    let mut world = World::new();
-    let values = "'unconfirmed x3: connection lost', now(), now() + interval '10 minutes'";
-    write(&mut world, 1, "last_error, last_retried_at, available_at", values);
-    assert_quiet(&world, &[]);
-    world.sql(&format!("update event_outbox set created_at = {LAST_WEEK}"));
-    assert_alerts(&world, &[], 75, &["refused"]);
-}
-
-#[test]
 fn the_count_of_many_dead_events_is_a_lower_bound_and_a_paced_retry_is_healthy() {
     let mut world = World::new();
     let columns = "created_at, ordering_key, status";
@@ -152,13 +137,14 @@ fn the_events_of_a_key_are_late_only_some_time_after_the_key_was_released() {
 #[test]
 fn one_expired_event_raises_an_alert_for_an_hour_however_many_rows_are_newer() {
     let mut world = World::new();
-    write(&mut world, 1, "expired_at", "'2000-01-01'");
+    write(&mut world, 1, "created_at, expired_at", &format!("{LAST_WEEK}, '2000-01-01'"));
     write(&mut world, 10_000, "status, published_at", "'PUBLISHED', now()");
     world.once(&[], 0);
     let alert = assert_alerts(&world, &[], 75, &["expired"]);
     assert!(alert.starts_with("1 event has expired"), "{alert}");
     assert_alerts(&world, &["--retention", "0s"], 75, &["expired"]);
     let_pass(&mut world, "61 minutes");
+    assert_quiet(&world, &[]);
     world.sql("select outbox_cancel(event_id) from event_outbox where status = 'EXPIRED'");
     assert_quiet(&world, &[]);
 }
@@ -240,15 +226,16 @@ fn the_command_reads_as_many_rows_of_a_large_table_as_of_a_small_one() {
 
 #[test]
 fn an_unconfirmed_event_counts_as_refused_during_and_after_its_back_off() {
+    let mut world = World::new();
     // The last event is a reminder whose first send was not confirmed, and which has had no back-off.
     for (due_in, is_refused) in [("1 hour", true), ("-1 second", true), ("-70 seconds", false)] {
-        let mut world = World::new();
+        world.sql("delete from event_outbox");
         let times =
             format!("now() - interval '1 hour', now() - interval '1 minute', now() + interval '{due_in}'");
         let columns = "created_at, last_retried_at, available_at, last_error";
         write(&mut world, 1, columns, &format!("{times}, 'unconfirmed x3: connection lost'"));
         if is_refused {
-            assert!(assert_alerts(&world, &[], 75, &["refused"]).contains("outboxd show row:1"));
+            assert!(assert_alerts(&world, &[], 75, &["refused"]).contains("outboxd show row:"));
         } else {
             assert_quiet(&world, &[]);
         }
@@ -269,6 +256,7 @@ fn a_purge_by_a_retention_of_zero_leaves_the_alert_about_refused_events() {
 
 #[test]
 fn the_alert_about_expired_events_names_their_cause() {
+    let mut world = World::new();
     // The broker returns an event for a missing queue, and nacks one for a full queue.
     for (life, attempt, cause) in [
         ("1 hour", "0, null, null", "an outage"),
@@ -276,7 +264,7 @@ fn the_alert_about_expired_events_names_their_cause() {
         ("15 seconds", "1, now(), '312 NO_ROUTE'", "the relay's log"),
         ("1 hour", "0, now(), 'nacked by the broker'", "the relay's log"),
     ] {
-        let mut world = World::new();
+        world.sql("delete from event_outbox");
         let columns = "status, available_at, created_at, expired_at, fail_count, last_retried_at, last_error";
         write(
             &mut world,

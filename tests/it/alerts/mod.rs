@@ -28,17 +28,30 @@ fn assert_quiet(world: &World, flags: &[&str]) {
     assert_eq!((output.code, &*output.stdout, &*output.stderr), (Some(0), "", ""));
 }
 
-/// Expects this exit code and the alerts with these items, each on a line that ends with a command. Returns the lines.
+/// Expects this exit code and the alerts with these items, each with a command. Returns their texts and remedies as lines.
 #[track_caller]
 fn assert_alerts(world: &World, flags: &[&str], code: i32, items: &[&str]) -> String {
-    let (text, json) = (run(world, flags), run(world, &[flags, &["--json"]].concat()));
-    let document: Value = serde_json::from_str(&json.stdout).unwrap_or_else(|_| panic!("{json:?}"));
-    let found = Vec::from_iter(document["alerts"].as_array().unwrap().iter().map(|alert| &alert["item"]));
-    assert_eq!(found, items, "{text:?}");
-    assert_eq!((text.code, json.code, text.stdout.lines().count()), (Some(code), Some(code), items.len()));
-    let names_command = |line: &str| line.contains(": outboxd ") || line.contains(": rabbitmq");
-    assert!(text.stdout.lines().all(names_command), "{text:?}");
-    text.stdout
+    let output = run(world, &[flags, &["--json"]].concat());
+    let document: Value = serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    let alerts = document["alerts"].as_array().unwrap();
+    assert_eq!(Vec::from_iter(alerts.iter().map(|alert| &alert["item"])), items, "{output:?}");
+    assert_eq!(output.code, Some(code), "{output:?}");
+    let mut lines = String::new();
+    for alert in alerts {
+        let line = ["text", "remedy"].map(|key| alert[key].as_str().unwrap()).join(": ");
+        assert!(line.contains(": outboxd ") || line.contains(": rabbitmq"), "{output:?}");
+        lines += &(line + "\n");
+    }
+    lines
+}
+
+/// Works like [`assert_alerts`], but also runs the command without `--json`, and returns the lines that it prints.
+#[track_caller]
+fn assert_printed(world: &World, flags: &[&str], code: i32, items: &[&str]) -> String {
+    assert_alerts(world, flags, code, items);
+    let output = run(world, flags);
+    assert_eq!((output.code, output.stdout.lines().count()), (Some(code), items.len()), "{output:?}");
+    output.stdout
 }
 
 /// Writes `count` events of the type `t`. `values` is SQL for the further `columns`, in which `n` counts the events.

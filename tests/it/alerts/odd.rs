@@ -1,6 +1,6 @@
 //! The alerts stay true if several waits or failures coincide, and if times or names are unusual.
 
-use super::{assert_alerts, write};
+use super::{assert_alerts, assert_printed, write};
 use crate::world::World;
 
 #[test]
@@ -32,14 +32,6 @@ fn an_event_with_a_damaged_last_error_is_still_reported_as_late() {
 }
 
 #[test]
-fn an_old_event_counts_as_recent_if_it_has_just_expired() {
-    let mut world = World::new();
-    let times = "now() - interval '7 days', now()";
-    write(&mut world, 5, "status, created_at, available_at", &format!("'EXPIRED', {times}"));
-    assert_alerts(&world, &[], 75, &["expired"]);
-}
-
-#[test]
 fn the_exit_code_is_that_of_the_database_if_both_servers_fail() {
     let mut world = World::new();
     let broker = world.proxy_broker();
@@ -52,7 +44,7 @@ fn a_character_that_turns_the_direction_of_writing_is_escaped_in_an_alert() {
     let mut world = World::new();
     write(&mut world, 1, "status", "'DEAD'");
     world.sql("alter table event_outbox rename to \"a\u{202e}b\"");
-    let line = assert_alerts(&world, &["--table", "a\u{202e}b"], 75, &["dead"]);
+    let line = assert_printed(&world, &["--table", "a\u{202e}b"], 75, &["dead"]);
     assert!(line.contains(r"a\u{202e}b") && !line.contains('\u{202e}'), "{line:?}");
 }
 

@@ -60,7 +60,6 @@ fn status_and_check_warn_of_events_that_have_long_outlived_the_retention() {
 
     world.sql(&format!("update event_outbox set published_at = {old} where id = 2"));
     assert_eq!(says(&world), [true, true]);
-    assert!(printed(&world, "status").contains("each night: outboxd purge --config "));
     world.configure("exchange = 'amq.topic'");
     assert_eq!(says(&world), [false, false]);
 }

@@ -32,7 +32,6 @@ fn status_of_source(world: &World) -> Value {
 #[test]
 fn a_row_is_late_after_five_minutes_and_two_intervals() {
     let mut world = with_source("not is_sent");
-    assert_quiet(&world, &[]);
     world.sql("insert into mails (created_at) values (now() - interval '3 minutes')");
     assert_quiet(&world, &[]);
     assert_alerts(&world, &["--max-wait", "1m"], 75, &["source_late"]);
@@ -81,26 +80,18 @@ fn the_late_rows_of_a_table_without_a_time_of_writing_are_not_known() {
     world.sql("alter table mails drop created_at; insert into mails (send_at) values ('2020-01-01')");
     assert_quiet(&world, &[]);
     assert_eq!(status_of_source(&world)["late"], json!(null));
-    let check = || world.outboxd(&["check", "--config", world.config_path()]).stdout;
-    assert!(check().contains("1 pending; the age of its rows is not known"));
-    world.database.connect().batch_execute("delete from mails").unwrap();
-    assert!(check().contains("0 pending; the age of its rows is not known"));
-    world
-        .database
-        .connect()
-        .batch_execute("alter table mails add created_at timestamptz default now()")
-        .unwrap();
-    assert!(check().contains("0 pending\n"));
+    let check = world.outboxd(&["check", "--config", world.config_path()]).stdout;
+    assert!(check.contains("1 pending; the age of its rows is not known"), "{check}");
 }
 
 #[test]
 fn a_row_is_as_old_as_the_latest_of_its_times_that_has_passed() {
+    let mut world = with_source("not is_sent");
     for column in [
         "timestamptz default now()",
         "timestamp default now()",
         "timestamp default (now() at time zone 'UTC')",
     ] {
-        let mut world = with_source("not is_sent");
         world.sql(&format!(
             "alter database {} set timezone = 'Asia/Tokyo'; set timezone = 'Asia/Tokyo';
              alter table mails add \"Changed\" {column};
@@ -110,6 +101,7 @@ fn a_row_is_as_old_as_the_latest_of_its_times_that_has_passed() {
         assert_quiet(&world, &[]);
         world.sql(r#"update mails set "Changed" = "Changed" - interval '1 hour'"#);
         assert_alerts(&world, &[], 75, &["source_late"]);
+        world.sql(r#"delete from mails; alter table mails drop "Changed""#);
     }
 }
 

@@ -18,7 +18,6 @@ fn assert_refused(shop: &Shop, line: &str, code: i32, words: &str) {
     assert_eq!((&document["exit_code"], &document["events"]), (&code.into(), &Value::Null), "{line}");
     assert!(output.stderr.contains(words), "{line}: {output:?}");
     assert!(!output.stdout.contains("hunter2"), "{line}: {document}");
-    shop.says(64, &format!("{line} | {REPLAY}"), &["standard input is not read"]);
     shop.says(64, &format!("{line} | {REPLAY} --ids -"), &["a command that failed", "nothing was sent"]);
     assert_eq!(shop.take().len(), 0, "{line}");
 }

@@ -92,7 +92,7 @@ fn a_replayed_message_matches_the_original_but_does_not_reach_cc_or_bcc_queues()
 fn a_replay_warns_if_it_has_no_routes() {
     let shop = Shop::with(1);
     let assert_warned = |is_warned: bool| {
-        for flags in ["--dry-run", "--dry-run --json", "", "--json"] {
+        for flags in ["--dry-run", "--json"] {
             let output = shop.run(0, &format!("{REPLAY} --allow-nonempty {flags}"));
             assert_eq!(output.stderr.contains("has no routes"), is_warned, "{output:?}");
             let is_in_json = is_warned && flags.contains("--json");
@@ -244,14 +244,15 @@ fn the_library_leaves_the_events_of_overtaken_keys_as_its_example_does() {
 #[test]
 fn a_replay_creates_no_table_and_names_init() {
     let mut shop = Shop::with(1);
-    for create in ["outboxd init", "outboxd init --print", "outboxd replay --print-schema"] {
-        shop.sql("drop table event_outbox_replays");
-        for line in [REPLAY.to_owned(), format!("{REPLAY} --dry-run")] {
-            shop.says(78, &line, &["needs the table event_outbox_replays", "outboxd init"]);
-        }
-        shop.says(0, "outboxd check || true", &["needs the table event_outbox_replays"]);
-        assert_eq!(shop.text("to_regclass('event_outbox_replays') is null"), "true");
+    shop.sql("drop table event_outbox_replays");
+    for line in [REPLAY.to_owned(), format!("{REPLAY} --dry-run")] {
+        shop.says(78, &line, &["needs the table event_outbox_replays", "outboxd init"]);
+    }
+    shop.says(0, "outboxd check || true", &["needs the table event_outbox_replays"]);
+    assert_eq!(shop.text("to_regclass('event_outbox_replays') is null"), "true");
 
+    for create in ["outboxd init", "outboxd init --print", "outboxd replay --print-schema"] {
+        shop.sql("drop table if exists event_outbox_replays");
         let printed = shop.run(0, create).stdout;
         if create.contains("--print") {
             shop.sql(&printed);
@@ -341,7 +342,6 @@ fn audit_and_replay_explain_common_command_line_mistakes() {
         shop.says(64, &line, &["#\" matches no event", "the only wildcard"]);
         let line = format!("{command} --key none --type 'Order#paid' --type 'order.*'");
         assert!(!shop.says(0, &line, &["#paid\" matches no event"]).contains("*\" matches"));
-        shop.says(0, &format!("{command} --key none"), &["--key takes the exact key"]);
         shop.says(64, &format!("{command} --since 1h --until 2h"), &["later than --until"]);
     }
     shop.says(74, &format!("{AUDIT} --key none --metrics-file /dev/null/a"), &["/dev/null/a"]);

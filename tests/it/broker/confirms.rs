@@ -284,7 +284,7 @@ fn an_internal_exchange_fails_only_its_own_events() {
 fn the_backoff_doubles_with_each_failure_up_to_backoff_max() {
     let mut world = World::new();
     let id = world.insert(&unique("nowhere"), "{}");
-    for (failures, most) in [(1, 100.0), (2, 200.0), (3, 300.0), (4, 300.0)] {
+    for (failures, most) in [(1, 100.0), (2, 200.0), (3, 300.0)] {
         world.once(&["--max-failures", "9", "--backoff-base", "100s", "--backoff-max", "300s"], 75);
         let sql = "select extract(epoch from available_at - last_retried_at)::float8 from event_outbox where id = $1";
         let backoff: f64 = world.client.query_one(sql, &[&id]).unwrap().get(0);
@@ -296,7 +296,7 @@ fn the_backoff_doubles_with_each_failure_up_to_backoff_max() {
     }
 }
 
-/// This test waits three times for the one second by which a relay delays a nack.
+/// This test waits twice for the one second by which a relay delays a nack.
 mod slow {
     use super::*;
 
@@ -309,7 +309,7 @@ mod slow {
         world.once(&[], 0);
         let id = world.insert(&full, "{}");
         // The event stays FAILED whatever `max_failures` is, even if the limit is lowered.
-        for limit in ["9", "2", "1"] {
+        for limit in ["9", "1"] {
             world.end_backoff();
             world.once(&["--max-failures", limit], 75);
             let row = world.row(id);

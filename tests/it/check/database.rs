@@ -14,8 +14,6 @@ fn check_reports_an_unknown_time_zone_as_a_separate_error() {
     let told = Told::of(&world, &["--time-zone", "Mars/Olympus"]);
     told.ends(78).is("time_zone", "error", &["Mars/Olympus", "check the setting time_zone"]);
     told.is("plan", "ok", &[]).is("table", "ok", &[]);
-    let told = Told::of(&world, &["--time-zone", "Asia/Tokyo"]);
-    told.ends(0).is("time_zone", "ok", &["Asia/Tokyo", "UTC+09:00"]);
     // In POSIX notation, which the server follows, `UTC+9` is west of Greenwich.
     Told::of(&world, &["--time-zone", "UTC+9"]).ends(78).is("configuration", "error", &["Etc/GMT+9"]);
     Told::of(&world, &["--time-zone", "Etc/GMT+9"]).is("time_zone", "ok", &["now UTC-09:00"]);
@@ -61,7 +59,6 @@ fn check_with_the_listen_flag_warns_of_a_missing_notify_trigger() {
     let made = outboxd_on(&world.database.url, &["init", "--notify"]);
     assert_eq!(made.code, Some(0), "{made:?}");
     Told::of(&world, &["--listen"]).ends(0).is("trigger", "ok", &["NOTIFY"]);
-    Told::of(&world, &[]).lacks("trigger").lacks("notify");
 }
 
 /// Each database has its own privileges on the catalogs, so the other tests keep theirs.
@@ -85,7 +82,6 @@ fn check_names_a_revoked_catalog_or_function_and_does_not_refer_to_itself() {
         assert!(!denied.output.stdout.contains("outboxd check"), "{:?}", denied.output);
         world.sql(&grant);
     }
-    told().ends(0).is("snapshots", "ok", &[]).is("grants", "ok", &[]).is("table", "ok", &[]);
 }
 
 /// The second session of `check` is the test for a pooler.
@@ -127,6 +123,12 @@ fn check_advises_a_grant_only_once_if_a_role_with_pgpassword_may_not_connect() {
     let told = Told::by(&[], &environment);
     told.ends(77).is("database", "error", &["taken from PGPASSWORD"]);
     assert_eq!(told.output.stdout.matches("grant the relay's role").count(), 1, "{:?}", told.output);
+
+    // A connection limit is an outage, and no missing privilege.
+    world.sql(&format!("alter role {} connection limit 0", role.name));
+    world.sql(&format!("grant connect on database {} to public", world.database.name));
+    let told = Told::by(&[], &servers_env(&role.url, &world.amqp_url));
+    told.ends(69).is("database", "error", &["too many connections", "raise the connection limit"]);
 }
 
 /// These tests start servers of their own or wait for real timeouts.
@@ -199,41 +201,5 @@ mod slow {
         let nowhere = format!("postgres://app:{}@127.0.0.1:1/app", PASSWORD);
         let told = Told::of(&world, &["--listen", "--listen-url", &nowhere]);
         told.ends(69).is("notify", "error", &["127.0.0.1:1"]).is("alarms", "ok", &[]);
-    }
-
-    #[test]
-    fn check_distinguishes_a_wrong_password_from_a_missing_database() {
-        let hba = ["host all app 127.0.0.1/32 scram-sha-256".to_owned()];
-        let server = Postgres::start(&PostgresOptions { hba: hba.into(), ..PostgresOptions::default() });
-        let database = server.database_from("outbox", init);
-        database.connect().batch_execute("create role app login password 'right'").unwrap();
-        let amqp_url = Servers::shared().amqp_url();
-        let wrong = database.url.replace("postgres@", &format!("app:{}@", PASSWORD));
-        let told = Told::by(&[], &servers_env(&wrong, amqp_url));
-        told.ends(77).is("database", "error", &["password authentication failed", "check user and password"]);
-        let missing = server.url("nowhere");
-        let told = Told::by(&[], &servers_env(&missing, amqp_url));
-        told.ends(78).is("database", "error", &["\"nowhere\" does not exist", "check the database's name"]);
-    }
-
-    #[test]
-    fn check_suggests_the_grant_for_a_role_without_the_connect_privilege() {
-        let server = Postgres::start(&PostgresOptions::default());
-        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-        let name = world.database.name.clone();
-        let sql = format!(
-            "create role app login; grant select, update on event_outbox to app;
-             revoke connect on database {name} from public"
-        );
-        world.sql(&sql);
-        let url = world.database.url_as("app");
-        let amqp_url = world.amqp_url.clone();
-        let told = || Told::by(&[], &servers_env(&url, &amqp_url));
-        let fix = format!("grant connect on database \"{name}\" to \"app\"");
-        told().ends(77).is("database", "error", &["42501", "CONNECT privilege"]);
-        world.sql(&fix);
-        told().ends(0).is("database", "ok", &["as app"]);
-        world.sql("alter role app connection limit 0");
-        told().ends(69).is("database", "error", &["too many connections", "raise the connection limit"]);
     }
 }

@@ -16,16 +16,12 @@ fn check_warns_of_dead_failed_and_blocked_events_and_names_the_command_to_list_t
         ("events were refused", "see: outboxd list --status failed"),
         ("1 key is blocked", "see: outboxd status"),
     ];
-    let expect = |told: &Told, flag: &str| {
-        let found = told.ends(0).about("events");
-        assert_eq!(found.len(), expected.len(), "{found:?}");
-        for (it, (text, see)) in found.iter().zip(expected) {
-            let see = format!("{see}{flag} --config {}", world.config_path());
-            assert!(it.0 == "warning" && it.1.starts_with(text) && it.2.starts_with(&see), "{it:?}");
-        }
-    };
-    expect(&Told::of(&world, &[]), "");
-    expect(&Told::of(&world, &["--table", "public.event_outbox"]), " --table public.event_outbox");
+    let found = Told::of(&world, &["--table", "public.event_outbox"]).ends(0).about("events");
+    assert_eq!(found.len(), expected.len(), "{found:?}");
+    for (it, (text, see)) in found.iter().zip(expected) {
+        let see = format!("{see} --table public.event_outbox --config {}", world.config_path());
+        assert!(it.0 == "warning" && it.1.starts_with(text) && it.2.starts_with(&see), "{it:?}");
+    }
 }
 
 #[test]

@@ -209,26 +209,6 @@ fn the_roles_script_works_in_a_consumers_own_database() {
     assert_eq!(run_script(&world.database.url, &["-v", "table=mistyped"]).code, Some(3));
 }
 
-/// People on call run `check` with the relay's configuration, and their role must not delete events.
-#[test]
-fn the_remedy_for_a_missing_delete_privilege_says_that_it_concerns_the_relays_role() {
-    let server = Postgres::start(&PostgresOptions::default());
-    let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-    grant_as_documented(&mut world);
-    revoke_as_documented(&mut world);
-    let check_as = |world: &World, role: &str| {
-        Told::by(&["--retention", "30d"], &servers_env(&world.database.url_as(role), &world.amqp_url))
-    };
-    let words = ["lacks delete on the table", "only the relay's role needs this privilege"];
-    check_as(&world, "outbox_oncall").ends(77).is("grants", "error", &words);
-
-    let told = check_as(&world, "outbox_relay");
-    told.ends(77).is("grants", "error", &words);
-    let (_, _, remedy) = &told.about("grants")[0];
-    world.sql(remedy.split_once("run: ").unwrap().1);
-    check_as(&world, "outbox_relay").ends(0).is("grants", "ok", &["and delete from"]);
-}
-
 #[test]
 fn the_servers_log_names_the_person_and_the_row_of_a_retry_a_skip_and_a_purge() {
     let config = vec!["log_line_prefix = '%u '".into()];

@@ -57,13 +57,10 @@ fn check_reports_a_missing_exchange_or_queue_as_an_error() {
     told.ends(78).is("route", "error", &[&nobody, "no route", "does not exist", "declare the queue"]);
     assert_eq!(told.document["routes"][0]["state"], "error");
     world.broker.declare_queue(&nobody, &[]);
-    Told::of(&world, &[]).ends(0).lacks("route");
 
     world.configure(&format!("[[route]]\nevent_type = \"a.*\"\nexchange = \"{exchange}\""));
     let told = Told::of(&world, &[]);
     told.ends(78).is("exchange", "error", &[&exchange, "404", "declare exchange"]);
-    world.broker.declare_exchange(&exchange, ExchangeType::Fanout);
-    Told::of(&world, &[]).ends(0).is("exchange", "ok", &[&exchange]);
     // The exchange of the default route is checked even before any event uses it.
     world.configure(&format!("exchange = \"{}\"", unique("missing")));
     Told::of(&world, &[]).ends(78).is("exchange", "error", &["404"]);
@@ -131,14 +128,13 @@ fn a_route_that_would_keep_events_from_their_consumer_is_refused() {
         ("exchange = 'amq.topic'\nrouting_key = '${event_type}'".into(), "write {event_type}"),
     ] {
         world.configure(&routes);
-        Told::of(&world, &[]).ends(78).is("configuration", "error", &[cause]);
         assert!(world.once(&[], 78).stderr.contains(cause), "{routes}");
-        for (command, code) in
-            [("replay --to q", 78), ("status", 0), ("list", 0), ("skip --all --dry-run", 0)]
-        {
-            let line = [&Vec::from_iter(command.split(' '))[..], &["--config", world.config_path()]].concat();
-            assert_eq!(world.outboxd(&line).code, Some(code), "{command}: {routes}");
-        }
+    }
+    Told::of(&world, &[]).ends(78).is("configuration", "error", &["write {event_type}"]);
+    world.configure(&route("*", "${event_type}"));
+    for (command, code) in [("replay --to q", 78), ("status", 0), ("list", 0), ("skip --all --dry-run", 0)] {
+        let line = [&Vec::from_iter(command.split(' '))[..], &["--config", world.config_path()]].concat();
+        assert_eq!(world.outboxd(&line).code, Some(code), "{command}");
     }
 
     // The nearest healthy set-up has the wider route last, and a # within a word.

@@ -215,8 +215,10 @@ mod slow {
             Told::of(&world, &[]).ends(0).is("exchange", "warning", &[difference, "remove declare"]);
             // The consumer's declaration would fail if `check` had changed the exchange.
             world.broker.declare_exchange_with(&exchange, kind, options);
-            world.configure(&declaring(&exchange).replace("declare = 'topic'", ""));
-            Told::of(&world, &[]).is("exchange", "ok", &["is there"]);
+            if difference == "'type'" {
+                world.configure(&declaring(&exchange).replace("declare = 'topic'", ""));
+                Told::of(&world, &[]).is("exchange", "ok", &["is there"]);
+            }
         }
         let alike = unique("alike");
         world.broker.declare_exchange(&alike, ExchangeType::Topic);

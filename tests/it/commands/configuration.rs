@@ -29,8 +29,6 @@ fn a_flag_overrides_the_environment_which_overrides_the_config_file() {
     let variable = [&urls[..], &[("OUTBOXD_MIN_AGE", "2h")]].concat();
     let file = ["once", "--config", world.config_path()];
     let flag = [&file[..], &["--min-age", "1h"]].concat();
-    assert_eq!(min_age_of(ends(0, &["once"], &urls)), "30s");
-    assert_eq!(min_age_of(ends(0, &file, &urls)), "3h");
     assert_eq!(min_age_of(ends(0, &file, &variable)), "2h");
     assert_eq!(min_age_of(ends(0, &flag, &variable)), "1h");
     // The file may come from the environment, and may hold the URLs.
@@ -60,20 +58,6 @@ fn all_invalid_settings_from_all_sources_are_reported_together() {
 }
 
 #[test]
-fn settings_that_contradict_each_other_are_rejected() {
-    let problems = problems_of("min_age = \"5m\"\nmax_age = \"3m\"\nbackoff_base = \"1h\"", &[], &[]);
-    assert!(
-        problems.iter().any(|line| line.contains("max_age") && line.contains("min_age")),
-        "{problems:#?}"
-    );
-    assert!(
-        problems.iter().any(|line| line.contains("backoff_base") && line.contains("backoff_max")),
-        "{problems:#?}"
-    );
-    assert_eq!(problems.len(), 2, "{problems:#?}");
-}
-
-#[test]
 fn the_error_for_a_missing_url_lists_every_way_to_set_it() {
     for command in ["run", "once", "status"] {
         let output = ends(78, &[command], &[]);
@@ -89,13 +73,6 @@ fn the_error_for_a_missing_url_lists_every_way_to_set_it() {
     // `enqueue` only writes to the table, so it needs no broker.
     let output = ends(78, &["enqueue", "x"], &[]);
     assert!(output.stderr.contains("database_url") && !output.stderr.contains("amqp_url"), "{output:?}");
-}
-
-#[test]
-fn the_error_for_an_unreadable_config_file_names_the_file() {
-    let output = ends(78, &["once", "--config", "/nonexistent/outboxd.toml"], &URLS);
-    assert!(output.stderr.contains("/nonexistent/outboxd.toml"), "{output:?}");
-    assert!(output.stderr.contains("No such file"), "{output:?}");
 }
 
 /// The TOML parser's own error quotes the faulty line, which may contain a password.

@@ -5,22 +5,6 @@ use crate::harness::{Servers, unique};
 use crate::world::{DEADLINE, World, as_logged};
 
 #[test]
-fn once_exits_with_0_if_nothing_is_due() {
-    let world = World::new();
-    assert_eq!(world.once(&[], 0).stdout, "0 due\n");
-}
-
-#[test]
-fn once_exits_with_0_after_publishing_all_due_events() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, 3);
-    let output = world.once(&[], 0);
-    assert_eq!(output.stdout, "claimed 3: published 3\n", "{output:?}");
-    assert_eq!((world.published(), world.broker.queue_len(&queue)), (3, 3));
-}
-
-#[test]
 fn once_leaves_an_event_younger_than_min_age_and_says_why() {
     let mut world = World::new();
     let queue = world.queue();
@@ -76,27 +60,20 @@ fn once_exits_with_75_only_if_an_event_failed_in_this_run() {
 #[test]
 fn the_error_for_a_missing_table_suggests_init() {
     let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    for command in ["once", "enqueue"] {
-        let arguments = if command == "once" { vec!["once"] } else { vec!["enqueue", "x"] };
-        let environment = world.env();
-        let output = ends(78, &arguments, &environment);
+    for arguments in [&["once"][..], &["enqueue", "x"], &["status"]] {
+        let output = ends(78, arguments, &world.env());
+        let told = if arguments == ["status"] { &output.stdout } else { &output.stderr };
         let expected = "table event_outbox does not exist: create it with: outboxd init";
-        assert!(output.stderr.contains(expected), "{output:?}");
+        assert!(told.contains(expected), "{output:?}");
     }
-}
-
-#[test]
-fn the_error_for_missing_relay_columns_names_them_and_suggests_init() {
-    let mut world = World::new();
-    world.sql("alter table event_outbox drop column headers, drop column last_error");
-    let output = world.once(&[], 78);
-    let expected = "table event_outbox lacks headers, last_error: add what is missing with: outboxd init";
-    assert!(output.stderr.contains(expected), "{output:?}");
 }
 
 #[test]
 fn a_table_without_a_payload_column_is_reported_as_not_an_outbox() {
     let mut world = World::new();
+    world.sql("alter table event_outbox drop column headers, drop column last_error");
+    // Without these columns it is still an outbox, which `init` can complete.
+    assert!(world.once(&[], 78).stderr.contains("lacks headers, last_error"));
     world.sql("alter table event_outbox drop column payload");
     let output = world.once(&[], 78);
     assert!(

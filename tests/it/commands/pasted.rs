@@ -55,7 +55,9 @@ fn kubernetes_service_variables_and_upper_case_values_are_accepted() {
         ("OUTBOXD_ON_DEAD", "SKIP"),
         ("OUTBOXD_LISTEN", "False"),
     ];
-    publishes_with(&mut world, &variables);
+    world.insert(&world.queue(), "{}");
+    let output = Proc::run(OUTBOXD, &["once"], &[&world.env()[..], &variables].concat(), DEADLINE);
+    assert_eq!((output.code, world.published()), (Some(0), 1), "{output:?}");
     with(&world, ("OUTBOXD_METRICS_PORT", "9790"), &["once"], 78);
 }
 

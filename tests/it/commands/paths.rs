@@ -31,7 +31,9 @@ fn assert_hidden_and_explained(arguments: &[&str], environment: &[(&str, &str)])
 fn a_key_in_a_variable_that_takes_a_path_is_hidden() {
     let (database, broker) = (no_database() + "?sslmode=require", no_broker());
     let urls = [("DATABASE_URL", database.as_str()), ("AMQP_URL", &broker)];
-    for key in &keys() {
+    for (number, key) in keys().iter().enumerate() {
+        // The commands read their settings in the same way, and `config` also prints them.
+        let commands: &[&str] = if number == 0 { &["config", "check", "run"] } else { &["config"] };
         let cases: [&[(&str, &str)]; 6] = [
             &[("PGSSLCERT", "/dev/null"), ("PGSSLKEY", key)],
             &[("PGSSLCERT", key)],
@@ -41,7 +43,7 @@ fn a_key_in_a_variable_that_takes_a_path_is_hidden() {
             &[("OUTBOXD_LISTEN_URL_FILE", key)],
         ];
         for variables in cases {
-            for command in ["config", "check", "run"] {
+            for &command in commands {
                 assert_hidden_and_explained(&[command], &[&urls, variables].concat());
             }
         }

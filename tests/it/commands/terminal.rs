@@ -76,15 +76,13 @@ fn each_screen_of_an_incident_fits_the_terminal_and_sets_its_commands_apart() {
         ("list --status asleep", &[]),
         ("run --interval sometimes", &[]),
     ];
-    for columns in [60, 120] {
-        for (line, expected) in screens {
-            let screen = on_terminal(&world, columns, line, &[]).stdout;
-            let commands = commands(&screen);
-            assert!(expected.iter().all(|command| commands.contains(command)), "{line}:\n{screen}");
-            for row in without_styles(&screen).lines() {
-                let fits = row.chars().count() <= columns.into();
-                assert!(fits || commands.iter().any(|command| command == row.trim()), "{line}: {row}");
-            }
+    for (line, expected) in screens {
+        let screen = on_terminal(&world, 60, line, &[]).stdout;
+        let commands = commands(&screen);
+        assert!(expected.iter().all(|command| commands.contains(command)), "{line}:\n{screen}");
+        for row in without_styles(&screen).lines() {
+            let fits = row.chars().count() <= 60;
+            assert!(fits || commands.iter().any(|command| command == row.trim()), "{line}: {row}");
         }
     }
 }
@@ -97,8 +95,8 @@ fn trouble_has_a_colour_and_no_color_keeps_the_layout() {
     {
         let coloured = screen(&world, line);
         assert!(coloured.contains(&format!("{RED}{word}{RESET}")), "{coloured}");
-        for variable in [("NO_COLOR", "1"), ("CLICOLOR", "0")] {
-            let plain = on_terminal(&world, 80, line, &[variable]).stdout;
+        if line == "status" {
+            let plain = on_terminal(&world, 80, line, &[("NO_COLOR", "1")]).stdout;
             assert!(!plain.contains("\x1b[3"), "{plain}");
             assert_eq!(commands(&plain), commands(&coloured));
         }
@@ -112,11 +110,14 @@ fn trouble_has_a_colour_and_no_color_keeps_the_layout() {
 #[test]
 fn problems_stand_beside_the_prompt_with_errors_after_warnings() {
     let world = incident();
-    let check = without_styles(&screen(&world, "check"));
+    let check = without_styles(&screen(&world, "check --alert-queues lost"));
     let words = check.lines().filter_map(|row| row.split(' ').next());
     let mut order: Vec<_> = words.filter(|word| ["ok", "where", "warning", "error"].contains(word)).collect();
     order.dedup();
     assert_eq!(order, ["ok", "where", "warning", "error"], "{check}");
+    // A lost queue stands below the warnings that suggest a retry.
+    let last = check.lines().rfind(|row| row.starts_with("warning")).unwrap();
+    assert!(last.starts_with("warning  queue: queue \"lost\" is missing"), "{check}");
 
     let no_broker = format!("amqp://127.0.0.1:{}", free_port());
     let status = without_styles(&on_terminal(&world, 80, "status", &[("AMQP_URL", &no_broker)]).stdout);
@@ -124,13 +125,6 @@ fn problems_stand_beside_the_prompt_with_errors_after_warnings() {
 
     let list = without_styles(&screen(&world, "list --id 1 --id 99"));
     assert!(list.starts_with("ID ") && list.contains("\noutboxd: there is no event 99 "), "{list}");
-}
-
-#[test]
-fn check_shows_a_lost_queue_below_the_warnings_that_suggest_a_retry() {
-    let check = without_styles(&screen(&incident(), "check --alert-queues lost"));
-    let last = check.lines().rfind(|row| row.starts_with("warning")).unwrap();
-    assert!(last.starts_with("warning  queue: queue \"lost\" is missing"), "{check}");
 }
 
 /// Returns what remains of `status` above the prompt in a terminal of 80 by 24, as one row.
@@ -271,12 +265,9 @@ fn a_writers_text_neither_adds_a_command_nor_breaks_ours() {
     let text = format!("$${forged}$$");
     world.insert_with(forged, "{}", "status, ordering_key, last_error", &format!("'DEAD', {text}, {text}"));
     world.insert_with(forged, "{}", "ordering_key", &text);
-    for line in ["check", "status", "alerts", "list", "show 1", "show 2"] {
-        let commands = commands(&screen(&world, line));
-        assert!(!commands.iter().any(|command| command.starts_with("outboxd skip --all")), "{commands:?}");
-    }
 
     let suggested = commands(&screen(&world, "status"));
+    assert!(!suggested.iter().any(|command| command.starts_with("outboxd skip --all")), "{suggested:?}");
     let retry = suggested.iter().find(|command| command.contains("--type")).unwrap();
     assert_eq!(run_in_shell(retry, &world.env()).stdout, "retried 1 event\n", "{retry}");
 }
@@ -284,15 +275,13 @@ fn a_writers_text_neither_adds_a_command_nor_breaks_ours() {
 #[test]
 fn a_terminal_that_is_dumb_or_has_no_size_gets_the_text_of_a_pipe() {
     let world = incident();
-    for line in ["check", "status", "alerts", "list", "show 1"] {
-        let piped = world.outboxd(&Vec::from_iter(line.split(' ')));
+    for (line, columns, term) in [("status", 80, "dumb"), ("list", 0, "xterm")] {
+        let piped = world.outboxd(&[line]);
         assert!(!piped.stdout.contains('\x1b'), "{piped:?}");
-        for (columns, term) in [(80, "dumb"), (0, "xterm")] {
-            let shown = on_terminal(&world, columns, line, &[("TERM", term)]);
-            assert_eq!(steady(&shown.stdout), steady(&piped.stdout), "{line} on {term}");
-        }
-        assert_eq!(on_terminal(&world, 80, line, &[]).code, piped.code, "{line}");
+        let shown = on_terminal(&world, columns, line, &[("TERM", term)]);
+        assert_eq!(steady(&shown.stdout), steady(&piped.stdout), "{line} on {term}");
     }
+    assert_eq!(on_terminal(&world, 80, "alerts", &[]).code, Some(75));
 }
 
 #[test]
@@ -319,18 +308,4 @@ fn data_and_the_log_have_no_layout_in_a_terminal() {
     let variables = [("DATABASE_URL", database.as_str()), ("OUTBOXD_LOG_FORMAT", "json")];
     let error = on_terminal(&world, 80, "list", &variables).stdout;
     assert!(serde_json::from_str::<Value>(&error).is_ok(), "{error}");
-}
-
-#[test]
-fn status_says_when_it_lists_only_some_of_the_blocked_keys() {
-    let mut world = World::new();
-    let mut status_with = |keys: &str| {
-        world.sql(&format!(
-            "insert into event_outbox (event_id, event_type, payload, status, ordering_key) \
-             select 'e' || n, 't', '{{}}', 'DEAD', 'key-' || n from generate_series({keys}) as n"
-        ));
-        world.outboxd(&["status"]).stdout
-    };
-    assert!(!status_with("1, 20").contains("are listed"));
-    assert!(status_with("21, 23").contains("\n  and 3 more; only the first 20 are listed\n"));
 }

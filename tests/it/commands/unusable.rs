@@ -12,20 +12,6 @@ use crate::world::{DEADLINE, World, database_env, init, outboxd_on, run_in_shell
 const RELAYS: [&[&str]; 2] = [&["once", "-vv"], &["status"]];
 
 #[test]
-fn an_unreachable_broker_exits_with_69_even_if_nothing_is_due() {
-    let world = World::new();
-    let url = no_broker();
-    let environment = servers_env(&world.database.url, &url);
-    let output = ends(69, &["once"], &environment);
-    let last = output.stderr.lines().last().unwrap();
-    assert!(last.starts_with("outboxd: connecting to broker 127.0.0.1:"), "{output:?}");
-    assert!(
-        last.contains("Connection refused") && last.contains("(since 20") && last.ends_with("Z)"),
-        "{last}"
-    );
-}
-
-#[test]
 fn an_unreachable_broker_leaves_events_unchanged() {
     let mut world = World::new();
     let id = world.insert("x", "{}");
@@ -101,7 +87,7 @@ fn a_wrong_database_password_exits_with_77() {
     let (_server, database) = guarded();
     let url = database.url.replace("postgres@", &format!("app:{PASSWORD}@"));
     let environment = servers_env(&url, Servers::shared().amqp_url());
-    for arguments in [&["once", "-vv"][..], &["status"], &["init"], &["enqueue", "x"]] {
+    for arguments in [&["once", "-vv"][..], &["status"], &["check"], &["init"], &["enqueue", "x"]] {
         let output = ends(77, arguments, &environment);
         let told = output.stdout + &output.stderr;
         assert!(told.contains("password authentication failed for user \"app\""), "{told}");
@@ -130,16 +116,19 @@ fn a_refused_password_with_a_percent_sign_gets_advice_that_works() {
 
 #[test]
 fn a_login_that_no_password_can_fix_points_to_pg_hba_conf() {
-    let hba = ["local all stranger peer", "host all stranger 127.0.0.1/32 reject"].map(String::from);
+    let hba =
+        ["local all stranger peer", "host all stranger 127.0.0.1/32 reject", "host all app 127.0.0.1/32 gss"]
+            .map(String::from);
     let server = Postgres::start(&PostgresOptions { hba: hba.into(), ..PostgresOptions::default() });
     let socket = server.folder().display().to_string();
-    for (host, user, advice) in [
-        (&*socket, "stranger", "run outboxd as the system user"),
-        ("127.0.0.1", "stranger", "allow this connection in pg_hba.conf"),
-        ("127.0.0.1", "Peer", "check user and password"),
+    for (host, user, code, advice) in [
+        (&*socket, "stranger", 77, "run outboxd as the system user"),
+        ("127.0.0.1", "stranger", 77, "allow this connection in pg_hba.conf"),
+        ("127.0.0.1", "Peer", 77, "check user and password"),
+        ("127.0.0.1", "app", 69, "another method in pg_hba.conf"),
     ] {
         let url = format!("host='{host}' port={} user={user} dbname=postgres", server.port());
-        let output = ends(77, &["status"], &servers_env(&url, Servers::shared().amqp_url()));
+        let output = ends(code, &["status"], &servers_env(&url, Servers::shared().amqp_url()));
         assert!(output.stdout.contains(advice), "{output:?}");
     }
 }
@@ -166,16 +155,6 @@ fn the_user_name_map_that_a_failed_peer_login_suggests_lets_this_user_in() {
     wait_until("the login succeeds", DEADLINE, || {
         (outboxd_on(&url, &["list"]).code == Some(0)).then_some(())
     });
-}
-
-#[test]
-fn a_login_method_that_the_client_lacks_is_not_reported_as_a_stopped_server() {
-    let hba = ["host all app 127.0.0.1/32 gss".to_owned()];
-    let server = Postgres::start(&PostgresOptions { hba: hba.into(), ..PostgresOptions::default() });
-    let url = server.database_from("outbox", init).url.replace("postgres@", "app@");
-    let output = ends(69, &["status"], &servers_env(&url, Servers::shared().amqp_url()));
-    assert!(output.stdout.contains("another method in pg_hba.conf"), "{output:?}");
-    assert!(!output.stdout.contains("is it running?"), "{output:?}");
 }
 
 #[test]
@@ -211,6 +190,7 @@ fn a_database_that_does_not_exist_exits_with_78() {
     let url = changed(&servers.database().url, |url| url.set_path("/nowhere"));
     let output = ends(78, &["once"], &servers_env(&url, servers.amqp_url()));
     assert!(output.stderr.contains("database \"nowhere\" does not exist"), "{output:?}");
+    ends(78, &["check"], &servers_env(&url, servers.amqp_url()));
 }
 
 /// These tests wait for a real timeout, or for the pause before the broker refuses a login.

@@ -147,8 +147,10 @@ mod slow {
         let silently = at_once.replace("raise exception 'not this one'", "return null");
         let referenced =
             "create table notes (id bigint references event_outbox); insert into notes values (1)";
+        let (mut world, queue) = deleting(0);
         for refusal in [&at_once, &at_commit, &silently, referenced] {
-            let (mut world, queue) = deleting(20);
+            world.sql("drop function if exists refuse cascade; truncate event_outbox restart identity");
+            world.insert_many(&queue, 20);
             world.sql(refusal);
             let check = world.outboxd(&["check", "--retention", "0s"]);
             assert_eq!(

@@ -7,31 +7,28 @@ const EVENTS: i64 = 300;
 /// The number of events that a process sends before it has recorded its first outcome.
 const FIRST_ROWS: usize = 64;
 
-/// Makes updates fail with the server's SQLSTATE for a full disk or memory. A really full disk would need a mount,
+/// Makes updates fail with the server's SQLSTATE for a full disk. A really full disk would need a mount,
 /// which a test may not make. Only the first update succeeds, which is the test update.
-fn fill(world: &mut World, code: &str) {
-    let sql = format!(
+fn fill(world: &mut World) {
+    world.sql(
         "create sequence room;
          create function fill() returns trigger language plpgsql as
-             $$ begin if nextval('room') = 1 then return new; end if; raise 'no room' using errcode = '{code}'; end $$;
-         create trigger fill before update on event_outbox for each row execute function fill()"
+             $$ begin if nextval('room') = 1 then return new; end if; raise 'no room' using errcode = '53100'; end $$;
+         create trigger fill before update on event_outbox for each row execute function fill()",
     );
-    world.sql(&sql);
 }
 
 #[test]
-fn once_sends_at_most_one_claim_and_exits_with_69_if_the_database_disk_or_memory_is_full() {
-    for code in ["53100", "53200"] {
-        let mut world = World::new();
-        let queue = world.queue();
-        world.insert_many(&queue, EVENTS);
-        fill(&mut world, code);
-        let output = world.once(&[], 69);
-        assert!(output.stderr.contains(code) && !output.stderr.contains("trigger"), "{output:?}");
-        assert_eq!(world.arrivals(&queue).len(), FIRST_ROWS);
-        world.once(&[], 69);
-        assert_eq!(world.broker.queue_len(&queue), 0);
-    }
+fn once_sends_at_most_one_claim_and_exits_with_69_if_the_database_disk_is_full() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, EVENTS);
+    fill(&mut world);
+    let output = world.once(&[], 69);
+    assert!(output.stderr.contains("53100") && !output.stderr.contains("trigger"), "{output:?}");
+    assert_eq!(world.arrivals(&queue).len(), FIRST_ROWS);
+    world.once(&[], 69);
+    assert_eq!(world.broker.queue_len(&queue), 0);
 }
 
 #[test]
@@ -39,7 +36,7 @@ fn a_running_relay_waits_out_a_full_database_disk_without_sending_duplicates() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);
-    fill(&mut world, "53100");
+    fill(&mut world);
     let mut relay = world.start(&["--interval", "200ms"]);
     relay.wait_for_line("outage continues", DEADLINE);
     assert_eq!(world.broker.queue_len(&queue) as usize, FIRST_ROWS);

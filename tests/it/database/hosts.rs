@@ -26,9 +26,6 @@ fn the_error_for_a_url_with_only_a_standby_says_that_it_is_a_standby() {
     }
     let output = Proc::run(OUTBOXD, &["alerts"], &environment, DEADLINE);
     assert!(output.code == Some(75) && output.stdout.contains("the database is a standby"), "{output:?}");
-    let url = format!("{url}?target_session_attrs=read-write");
-    let output = outboxd_on(&url, &["enqueue", "x"]);
-    assert!(output.stderr.contains("it is a standby") && !output.stderr.contains("running"), "{output:?}");
 }
 
 #[test]

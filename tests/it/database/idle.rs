@@ -31,17 +31,26 @@ pub fn wait_for_round_trips(day: &Day, beginnings: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn an_idle_poll_is_one_round_trip_with_a_prepared_query() {
-    let day = Day::new();
+fn an_idle_relay_reads_the_columns_once_and_polls_in_one_round_trip_with_a_prepared_query() {
+    let mut day = Day::new();
+    day.begin_count();
     let _relay = day.start();
+    wait_until("the indexes are checked", DEADLINE, || (day.count("as is_valid") > 0).then_some(()));
+    let log = day.log();
+    let sessions = log.matches("as has_transaction_timeout").count();
+    assert!((1..=sessions).contains(&log.matches("as holds_words").count()), "{log}");
+
     let poll = format!("{SETTINGS}execute ");
     let polls = wait_for_round_trips(&day, &[&poll, &poll, &poll]);
     assert!(polls.iter().all(|text| text.split(';').count() == 4), "{polls:?}");
 }
 
+/// A SERIALIZABLE read of the outbox would close a cycle with these two transactions, which can be serialized by themselves.
 #[test]
-fn an_idle_poll_leaves_nothing_on_a_poolers_session_and_causes_no_warning() {
+fn an_idle_poll_leaves_nothing_on_a_poolers_session_and_fails_no_serializable_transaction() {
     let mut day = Day::new();
+    day.world.sql("create table stock as select 0 as count");
+    let (mut first, mut second) = (day.world.database.connect(), day.world.database.connect());
     let pooler = Pooler::to(day.server.port(), &["default_pool_size = 1"]);
     day.world.database.url = pooler.url(&day.world.database.name);
     let _relay = day.start();
@@ -51,19 +60,7 @@ fn an_idle_poll_leaves_nothing_on_a_poolers_session_and_causes_no_warning() {
     let rows = day.world.database.connect().query_typed(sql, &[]).unwrap();
     assert_eq!(rows[0].get::<_, &str>(0), "0 on");
     assert_eq!(day.count("WARNING"), 0);
-}
 
-/// A SERIALIZABLE read of the outbox would close a cycle with these two transactions, which can be serialized by themselves.
-#[test]
-fn an_idle_poll_fails_no_transaction_of_an_application_that_leaves_a_poolers_sessions_serializable() {
-    let mut day = Day::new();
-    day.world.sql("create table stock as select 0 as count");
-    let (mut first, mut second) = (day.world.database.connect(), day.world.database.connect());
-    let pooler = Pooler::to(day.server.port(), &["default_pool_size = 1"]);
-    day.world.database.url = pooler.url(&day.world.database.name);
-    let _relay = day.start();
-    let poll = format!("{SETTINGS}select true as found");
-    wait_for_round_trips(&day, &[&poll]);
     let serializable = "set session characteristics as transaction isolation level serializable";
     day.world.database.connect().batch_execute(serializable).unwrap();
 
@@ -185,17 +182,6 @@ fn an_idle_poll_of_a_source_takes_one_round_trip_and_a_moved_row_is_claimed_dire
     });
 }
 
-#[test]
-fn the_check_of_the_table_does_not_read_its_columns_again() {
-    let mut day = Day::new();
-    day.begin_count();
-    let _relay = day.start();
-    wait_until("the indexes are checked", DEADLINE, || (day.count("as is_valid") > 0).then_some(()));
-    let log = day.log();
-    let sessions = log.matches("as has_transaction_timeout").count();
-    assert!((1..=sessions).contains(&log.matches("as holds_words").count()), "{log}");
-}
-
 /// This test takes several seconds.
 mod slow {
     use super::*;
@@ -203,8 +189,9 @@ mod slow {
     #[test]
     fn the_metrics_read_the_backlog_only_if_an_event_is_dead_or_unfinished_and_no_reminder() {
         let of_backlog = ["outboxd_judged as", "refused as materialized", "outboxd_waiting as"];
+        let mut day = Day::new();
         for (status, is_read) in [("SKIPPED", false), ("WAITING", false), ("FAILED", true), ("DEAD", true)] {
-            let mut day = Day::new();
+            day.world.sql("delete from event_outbox");
             day.world.insert_with(
                 &day.queue,
                 "{}",

@@ -116,8 +116,9 @@ fn a_confirm_neither_marks_nor_deletes_an_unsent_row_that_got_its_id_after_the_c
 /// outcome, so each case settles only one.
 #[test]
 fn a_single_outcome_that_a_trigger_undoes_is_reported_as_not_written() {
+    let mut world = World::new();
     for (row, column) in [(2, "status"), (2, "available_at"), (3, "status"), (4, "status")] {
-        let mut world = World::new();
+        world.sql("drop function if exists refuse cascade; truncate event_outbox restart identity");
         write(&mut world, "event_outbox", "1, 5", "WAITING");
         let undoes = format!("new.{column} := old.{column}; return new");
         world.sql(&refusals(row)[0].replace("raise exception 'not this one'", &undoes));

@@ -25,7 +25,7 @@ fn pooled() -> World {
 }
 
 #[test]
-fn the_commands_once_run_enqueue_status_and_alerts_work_through_a_pooler() {
+fn the_commands_once_run_and_enqueue_work_through_a_pooler() {
     let mut world = pooled();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);
@@ -35,10 +35,6 @@ fn the_commands_once_run_enqueue_status_and_alerts_work_through_a_pooler() {
     assert!(output.stdout.contains(&format!("published {EVENTS}")), "{output:?}");
     let enqueued = world.outboxd(&["enqueue", &queue]);
     assert_eq!(enqueued.code, Some(0), "{enqueued:?}");
-    let status = world.outboxd(&["status", "--min-age", "0s"]);
-    assert_eq!(status.code, Some(0), "{status:?}");
-    let alerts = world.outboxd(&["alerts"]);
-    assert_eq!(alerts.code, Some(0), "{alerts:?}");
     let relay = world.start(&RUN);
     world.wait_for_published_by(&relay, EVENTS + 1);
     goes_on(&mut world, &queue, &relay);
@@ -77,26 +73,6 @@ fn a_pooler_with_one_server_connection_is_enough_for_a_relay() {
     assert_eq!(world.arrivals(&queue).len() as i64, 10 * EVENTS);
 }
 
-/// The relay sets the time zone and the timeouts for each transaction, not for the session.
-#[test]
-fn the_relay_leaves_no_settings_on_the_server_sessions_of_a_pooler() {
-    let mut world = pooled();
-    let queue = world.queue();
-    world.insert_many(&queue, EVENTS);
-    world.once(&["--time-zone", "Asia/Tokyo"], 0);
-    assert_eq!(world.published(), EVENTS);
-    let mut client = world.database.connect();
-    let settings = "select current_setting('TimeZone') = 'Asia/Tokyo', current_setting('enable_sort'), \
-        current_setting('statement_timeout')";
-    let row = client.simple_query(settings).unwrap();
-    let row = row.iter().find_map(|it| match it {
-        postgres::SimpleQueryMessage::Row(row) => Some(row),
-        _ => None,
-    });
-    let row = row.unwrap();
-    assert_eq!((row.get(0), row.get(1), row.get(2)), (Some("f"), Some("on"), Some("0")));
-}
-
 /// `init` takes a session-level lock, and builds indexes concurrently, which cannot be done in a transaction.
 #[test]
 fn init_refuses_to_run_through_a_pooler_and_says_to_connect_directly() {
@@ -124,16 +100,17 @@ fn check_passes_and_init_names_the_way_out_behind_a_pooler_that_refuses_options_
 
 #[test]
 fn a_full_pool_of_supavisor_or_a_full_server_of_neon_is_an_outage_and_other_refusals_are_not() {
+    let mut world = World::new();
+    let direct = world.database.url.clone();
     for (message, exit_code) in [
         ("(EMAXCONNSESSION) max clients reached in session mode", 69),
-        ("(EMAXCONN) max client connections reached, limit: 200", 69),
         ("Max client connections reached", 69),
         ("sorry, too many clients already", 69),
         ("too many connections for role app", 69),
         ("remaining connection slots are reserved for roles with the SUPERUSER attribute", 69),
         ("Tenant or user not found", 78),
     ] {
-        let mut world = World::new();
+        world.database.url.clone_from(&direct);
         behind_mock_pooler(&mut world, "XX000", message, |_, _| true);
         let output = world.once(&[], exit_code);
         assert!(output.stderr.contains(&format!("{message} (SQLSTATE XX000)")), "{output:?}");

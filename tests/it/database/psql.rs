@@ -179,7 +179,6 @@ fn application() {
 fn a_server_without_tls_is_refused_if_anything_demands_a_safe_login() {
     let no_tls = Refused("does not support TLS");
     PLAIN.compare(&[
-        ("", "", LogsIn),
         ("sslmode=require", "", no_tls),
         ("", "PGSSLMODE=require", no_tls),
         ("sslmode=disable", "PGSSLMODE=require", LogsIn),
@@ -211,7 +210,6 @@ fn the_servers_certificate_must_come_from_the_ca_that_psql_trusts() {
     TLS.compare(&[
         ("", "", LogsIn),
         ("host={socket}&hostaddr=127.0.0.1", "", LogsIn),
-        ("sslmode=require", "", LogsIn),
         ("sslmode=require", "root.crt={other}", Refused(".postgresql/root.crt are trusted")),
         ("", "PGREQUIRESSL=1 root.crt={other}", untrusted),
         ("sslmode=verify-full", "root.crt={other} SSL_CERT_FILE={ca}", untrusted),

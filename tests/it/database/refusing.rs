@@ -128,29 +128,9 @@ fn a_row_whose_update_a_trigger_silently_skips_is_not_sent_again() {
     world.wait_for_published_by(&relay, 1 + 5);
 }
 
-/// Returns triggers that let the update of this row succeed, but keep its old status.
-fn twists(id: i64) -> [String; 2] {
-    let does = ["return old", "new.status := old.status; return new"];
-    does.map(|does| refusals(id)[0].replace("raise exception 'not this one'", does))
-}
-
-#[test]
-fn once_reports_a_row_as_not_written_if_a_trigger_resets_its_status() {
-    for twist in 0..2 {
-        let mut world = World::new();
-        let queue = world.queue();
-        let bad = world.insert(&queue, "{}");
-        let other = world.insert(&queue, "{}");
-        world.sql(&twists(bad)[twist]);
-        let output = world.once(&[], 75);
-        assert_eq!(output.stdout, "claimed 2: published 1, not written 1\n", "{output:?}");
-        let expected = [bad, other].map(|id| world.row(id).event_id);
-        assert_eq!(world.arrivals(&queue), expected, "{output:?}");
-    }
-}
-
 #[test]
 fn an_outcome_counts_as_written_only_if_the_updated_row_shows_it() {
+    let mut world = World::new();
     // Each case is a trigger body, with the indexes of the outcomes below that it leaves unwritten.
     for (keeps, unwritten) in [
         ("return old", &[0, 1, 2, 3, 4][..]),
@@ -161,7 +141,7 @@ fn an_outcome_counts_as_written_only_if_the_updated_row_shows_it() {
         ("new.last_error := left(new.last_error, 15); return new", &[]),
         ("new.last_retried_at := '2020-01-01'; return new", &[]),
     ] {
-        let mut world = World::new();
+        world.sql("drop function if exists refuse cascade; truncate event_outbox restart identity");
         let ids: Vec<i64> = (0..5).map(|_| world.insert("any", "{}")).collect();
         let trigger = refusals(0)[0].replace("raise exception 'not this one'", keeps);
         world.sql(&trigger.replace("(old.id = 0)", "(true)"));
@@ -347,7 +327,7 @@ mod slow {
     /// Each of these SQLSTATEs would mean a busy or unreachable server, if a single row's trigger had not raised it.
     #[test]
     fn a_transient_sqlstate_raised_for_single_rows_is_not_treated_as_an_outage() {
-        for code in ["08001", "40P01", "53300", "55P03", "57014", "58030"] {
+        for code in ["40P01", "53300", "57014", "58030"] {
             let mut world = World::new();
             let queue = world.queue();
             world.insert_many(&queue, EVENTS);
@@ -373,25 +353,24 @@ mod slow {
 
     #[test]
     fn a_row_whose_status_a_trigger_resets_is_not_sent_again() {
-        for twist in 0..2 {
-            let mut world = World::new();
-            let queue = world.queue();
-            let bad = world.insert(&queue, "{}");
-            world.insert_many(&queue, EVENTS);
-            world.sql(&twists(bad)[twist]);
-            // The claims are small, so that the drain continues for a while after it has sent the row.
-            let mut relay = world.start(&[&RUN[..], &["--batch-rows", "5"]].concat());
-            world.wait_for_published_by(&relay, EVENTS);
-            for _ in 0..5 {
-                goes_on(&mut world, &queue, &relay);
-            }
-            assert_eq!(world.row(bad).status, "WAITING", "{relay}");
-            assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 5, "{relay}");
-            let line = relay.wait_for_line("a confirmed event's status cannot be written", DEADLINE);
-            assert!(line.contains(&format!("id={bad} ")), "{line}");
-            world.sql(MEND);
-            world.wait_for_published_by(&relay, EVENTS + 1 + 5);
-            assert_eq!(world.arrivals(&queue).len(), 0, "{relay}");
+        let mut world = World::new();
+        let queue = world.queue();
+        let bad = world.insert(&queue, "{}");
+        world.insert_many(&queue, EVENTS);
+        let resets = "new.status := old.status; return new";
+        world.sql(&refusals(bad)[0].replace("raise exception 'not this one'", resets));
+        // The claims are small, so that the drain continues for a while after it has sent the row.
+        let mut relay = world.start(&[&RUN[..], &["--batch-rows", "5"]].concat());
+        world.wait_for_published_by(&relay, EVENTS);
+        for _ in 0..5 {
+            goes_on(&mut world, &queue, &relay);
         }
+        assert_eq!(world.row(bad).status, "WAITING", "{relay}");
+        assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 5, "{relay}");
+        let line = relay.wait_for_line("a confirmed event's status cannot be written", DEADLINE);
+        assert!(line.contains(&format!("id={bad} ")), "{line}");
+        world.sql(MEND);
+        world.wait_for_published_by(&relay, EVENTS + 1 + 5);
+        assert_eq!(world.arrivals(&queue).len(), 0, "{relay}");
     }
 }

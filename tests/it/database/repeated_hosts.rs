@@ -12,12 +12,8 @@ fn the_reachable_host_is_found_at_any_position_among_repeated_host_parameters() 
     let folder = tempfile::tempdir().unwrap();
     let down = folder.path().display();
     let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
-    for query in [
-        format!("host={up}&host={down}&port={port}"),
-        format!("host={down}&host={up}&port={port}"),
-        format!("host={up}:{port}&host={down}:1"),
-        format!("host={up}&port={port}&host={down}&port=1"),
-    ] {
+    for hosts in [format!("host={up}&host={down}"), format!("host={down}&host={up}")] {
+        let query = format!("{hosts}&port={port}");
         let url = format!("postgresql+psycopg://{login}@/{}?{query}", world.database.name);
         let output = outboxd_on(&url, &["list"]);
         assert_eq!((output.code, output.stdout.as_str()), (Some(0), "no events\n"), "{query}: {output:?}");

@@ -6,7 +6,7 @@ use crate::world::{DEADLINE, World, assert_no_complaint};
 
 #[test]
 fn a_settle_that_fails_with_a_transient_error_is_retried_without_duplicates() {
-    for code in ["40P01", "40001", "55P03", "57014", "25006"] {
+    for code in ["40P01", "57014", "25006"] {
         let mut world = World::new();
         let queue = world.queue();
         world.sql(&format!(

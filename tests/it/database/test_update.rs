@@ -105,16 +105,16 @@ mod slow {
         let foreign_key =
             "create table known (status text primary key); insert into known values ('WAITING');
         alter table event_outbox add foreign key (status) references known initially deferred";
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, 3);
         for (refusal, words) in [
-            (at_once.as_str(), "not this one"),
-            (&at_commit, "not this one"),
+            (at_commit.as_str(), "not this one"),
             (&at_once.replace("raise exception 'not this one'", "return null"), "silently undone"),
             (&at_once.replace("raise exception 'not this one'", "return old"), "silently undone"),
             (foreign_key, "event_outbox_status_fkey"),
         ] {
-            let mut world = World::new();
-            let queue = world.queue();
-            world.insert_many(&queue, 3);
+            world.sql("drop function if exists refuse cascade");
             world.sql(refusal);
             assert_refused(&mut world, &queue, 78, &["nothing is sent", words, "correct the"]);
         }

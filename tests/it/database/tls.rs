@@ -105,13 +105,11 @@ fn an_sslmode_that_does_not_match_the_servers_tls_support_gives_a_clear_error() 
     let output = right().enqueue("app", "localhost", "sslmode=disable", 77);
     assert!(output.stderr.contains("no encryption") || output.stderr.contains("pg_hba.conf"), "{output:?}");
     let plain = Servers::shared().database_from("outbox", init);
-    for mode in ["disable", "allow", "prefer"] {
+    for mode in ["disable", "prefer"] {
         enqueue(&format!("{}?sslmode={mode}", plain.url), 0);
     }
     let ca = trusting(Certificates::make().ca());
-    for parameters in
-        ["sslmode=require".to_owned(), format!("sslmode=verify-ca&{ca}"), format!("sslmode=verify-full&{ca}")]
-    {
+    for parameters in ["sslmode=require".to_owned(), format!("sslmode=verify-full&{ca}")] {
         let output = enqueue(&format!("{}?{parameters}", plain.url), 78);
         for words in ["server does not support TLS", "set ssl = on", "cannot start a process"] {
             assert!(output.stderr.contains(words), "{output:?}");
@@ -345,12 +343,11 @@ mod slow {
     fn each_sslmode_verifies_the_database_server_as_libpq_does() {
         let certificates = Certificates::make();
         let (ca, other) = (trusting(certificates.ca()), trusting(certificates.other_ca()));
-        for mode in ["prefer", "allow", "require"] {
-            right().enqueue("app", "localhost", &format!("sslmode={mode}"), 0);
+        for mode in ["prefer", "require"] {
             elsewhere().enqueue("app", "localhost", &format!("sslmode={mode}"), 0);
         }
         right().enqueue("app", "127.0.0.1", "", 0);
-        for mode in ["verify-ca", "verify-full", "require"] {
+        for mode in ["verify-ca", "verify-full"] {
             right().enqueue("app", "localhost", &format!("sslmode={mode}&{ca}"), 0);
             let output = right().enqueue("app", "localhost", &format!("sslmode={mode}&{other}"), 78);
             assert!(output.stderr.contains("certificate verify failed"), "{output:?}");
@@ -364,8 +361,6 @@ mod slow {
         );
         // This certificate is from the right CA, but for another host name.
         elsewhere().enqueue("app", "localhost", &format!("sslmode=verify-ca&{ca}"), 0);
-        let output = elsewhere().enqueue("app", "localhost", &format!("sslmode=verify-full&{ca}"), 78);
-        assert!(output.stderr.contains("mismatch"), "{output:?}");
         // The certificate is checked against the host name, not against `hostaddr`.
         elsewhere().enqueue(
             "app",

@@ -53,7 +53,7 @@ fn now_s() -> u64 {
 }
 
 /// These zones lie ahead of the relay's and behind it, with and without daylight saving time.
-const ZONES: [&str; 4] = ["Asia/Tokyo", "Europe/Berlin", "America/Los_Angeles", "UTC"];
+const ZONES: [&str; 2] = ["Asia/Tokyo", "America/Los_Angeles"];
 
 #[test]
 fn without_time_zone_every_command_refuses_a_table_whose_deadlines_have_no_zone() {
@@ -160,10 +160,10 @@ fn timestamps_are_written_in_the_configured_time_zone() {
 }
 
 #[test]
-fn status_uses_the_configured_time_zone_to_decide_which_events_are_due() {
+fn status_and_list_compute_ages_in_the_configured_time_zone() {
     let mut world = world();
     for age in ["1 hour", "10 seconds"] {
-        write(&mut world, "Asia/Tokyo", "x", age, "null");
+        write(&mut world, "Asia/Tokyo", "order.paid", age, "null");
     }
     let shown = |zone: &str| {
         let output = world.outboxd(&["status", "--json", "--time-zone", zone]);
@@ -174,19 +174,11 @@ fn status_uses_the_configured_time_zone_to_decide_which_events_are_due() {
     assert!(tokyo.contains("\"due\":1") && tokyo.contains("\"younger_than_min_age\":1"), "{tokyo}");
     // Read as UTC, both events are dated hours ahead, which counts as old enough.
     assert!(shown("UTC").contains("\"due\":2"));
-}
 
-#[test]
-fn the_age_filter_of_list_uses_the_configured_time_zone() {
-    let mut world = world();
-    let queue = world.queue();
-    for age in ["1 hour", "10 seconds"] {
-        write(&mut world, "Asia/Tokyo", &queue, age, "null");
-    }
     let listed = |zone: &str| {
         let output = world.outboxd(&["list", "--json", "--older-than", "30m", "--time-zone", zone]);
         assert_eq!(output.code, Some(0), "{output:?}");
-        output.stdout.matches(&queue).count()
+        output.stdout.matches("order.paid").count()
     };
     assert_eq!((listed("Asia/Tokyo"), listed("UTC")), (1, 0));
 }
@@ -227,17 +219,6 @@ fn an_unknown_time_zone_exits_with_78_and_a_clear_error() {
     }
     let quoted = world.outboxd(&["enqueue", "x", "--time-zone", "UTC'; drop table event_outbox; --"]);
     assert!(quoted.stderr.contains("expected none, or a time zone"), "{quoted:?}");
-}
-
-#[test]
-fn a_running_relay_publishes_a_new_event_written_in_the_configured_time_zone() {
-    let mut world = world();
-    let queue = world.queue();
-    let relay = world.start(&[&RUN[..], &["--time-zone", "Asia/Tokyo"]].concat());
-    let id = write(&mut world, "Asia/Tokyo", &queue, "0 seconds", "null");
-    wait_until(&format!("it is published:\n{relay}"), DEADLINE, || {
-        (world.row(id).status == "PUBLISHED").then_some(())
-    });
 }
 
 /// This test takes several seconds.

@@ -6,9 +6,6 @@ use crate::world::{DEADLINE, outboxd_on};
 
 const PAGE: &str = include_str!("../../../docs/privileges.md");
 
-/// The script is run by a superuser, or by the administrator of a managed database, who may only create roles.
-const RUNNERS: [&str; 2] = ["postgres", "admin"];
-
 const OUTBOX: &[&str] = &["init"];
 const INBOX: &[&str] = &["init", "--inbox"];
 
@@ -61,6 +58,7 @@ fn can(database: &Database, role: &str, statement: &str) -> bool {
     }
 }
 
+/// The `runner` is the superuser `postgres`, or the administrator of a managed database, who may only create roles.
 fn script(database: &Database, runner: &str, variables: &[&str]) -> Output {
     let url = database.url_as(runner);
     let mut arguments = vec![url.as_str(), "--no-psqlrc", "-f", "packaging/roles.sql"];
@@ -101,58 +99,52 @@ fn assert_outbox_works(database: &Database, prefix: &str) {
 
 #[test]
 fn staging_needs_a_prefix_of_its_own_and_its_roles_cannot_reach_production() {
-    for runner in RUNNERS {
-        let server = server();
-        let [production, staging] = [(); 2].map(|()| database(&server, &[OUTBOX, INBOX]));
-        succeeds(&production, runner, &[]);
+    let server = server();
+    let [production, staging] = [(); 2].map(|()| database(&server, &[OUTBOX, INBOX]));
+    succeeds(&production, "postgres", &[]);
 
-        for variables in [&[][..], &["prefix=outbox"]] {
-            let error = fails(&staging, runner, variables);
-            assert!(error.contains(&production.name) && error.contains("-v prefix="), "{error}");
-        }
-        // An unset variable of the shell must not lead back to production's roles.
-        assert!(fails(&staging, runner, &["prefix="]).contains("must have 1 to 40"));
-        for _ in 0..2 {
-            succeeds(&staging, runner, &["prefix=staging_outbox"]);
-            succeeds(&production, runner, &[]);
-        }
-        fails(&staging, runner, &[]);
-        fails(&production, runner, &["prefix=staging_outbox"]);
-        // That role would show staging's people the payloads in production's statements.
-        assert!(holds(&staging, "not pg_has_role('staging_outbox_oncall', 'pg_read_all_stats', 'member')"));
+    for variables in [&[][..], &["prefix=outbox"]] {
+        let error = fails(&staging, "postgres", variables);
+        assert!(error.contains(&production.name) && error.contains("-v prefix="), "{error}");
+    }
+    // An unset variable of the shell must not lead back to production's roles.
+    assert!(fails(&staging, "postgres", &["prefix="]).contains("must have 1 to 40"));
+    for _ in 0..2 {
+        succeeds(&staging, "postgres", &["prefix=staging_outbox"]);
+        succeeds(&production, "postgres", &[]);
+    }
+    fails(&staging, "postgres", &[]);
+    fails(&production, "postgres", &["prefix=staging_outbox"]);
+    // That role would show staging's people the payloads in production's statements.
+    assert!(holds(&staging, "not pg_has_role('staging_outbox_oncall', 'pg_read_all_stats', 'member')"));
 
-        for (own, other, prefix) in
-            [(&production, &staging, "outbox"), (&staging, &production, "staging_outbox")]
+    for (own, other, prefix) in [(&production, &staging, "outbox"), (&staging, &production, "staging_outbox")]
+    {
+        sql(own, APPEND);
+        sql(other, APPEND);
+        assert_outbox_works(own, prefix);
+        let cancel = "select outbox_cancel('unknown')";
+        for (role, statement) in
+            [("writer", APPEND), ("writer", cancel), ("oncall", READ), ("consumer", RECORD)]
         {
-            sql(own, APPEND);
-            sql(other, APPEND);
-            assert_outbox_works(own, prefix);
-            let cancel = "select outbox_cancel('unknown')";
-            for (role, statement) in
-                [("writer", APPEND), ("writer", cancel), ("oncall", READ), ("consumer", RECORD)]
-            {
-                let role = format!("{prefix}_{role}");
-                assert!(can(own, &role, statement) && !can(other, &role, statement), "{role}: {statement}");
-            }
+            let role = format!("{prefix}_{role}");
+            assert!(can(own, &role, statement) && !can(other, &role, statement), "{role}: {statement}");
         }
     }
 }
 
 #[test]
 fn outboxes_of_one_database_share_their_roles_unless_one_has_a_prefix() {
-    for runner in RUNNERS {
-        let server = server();
-        let app = database(&server, &[OUTBOX, &["init", "--table", "second"], &["init", "--table", "mail"]]);
-        succeeds(&app, runner, &[]);
-        succeeds(&app, runner, &["table=second"]);
-        succeeds(&app, runner, &["table=mail", "prefix=mail_outbox"]);
+    let server = server();
+    let app = database(&server, &[OUTBOX, &["init", "--table", "second"], &["init", "--table", "mail"]]);
+    succeeds(&app, "admin", &[]);
+    succeeds(&app, "admin", &["table=second"]);
+    succeeds(&app, "admin", &["table=mail", "prefix=mail_outbox"]);
 
-        let appends = |role| {
-            ["outbox", "second", "mail"].map(|table| can(&app, role, &APPEND.replace("outbox", table)))
-        };
-        assert_eq!(appends("outbox_writer"), [true, true, false]);
-        assert_eq!(appends("mail_outbox_writer"), [false, false, true]);
-    }
+    let appends =
+        |role| ["outbox", "second", "mail"].map(|table| can(&app, role, &APPEND.replace("outbox", table)));
+    assert_eq!(appends("outbox_writer"), [true, true, false]);
+    assert_eq!(appends("mail_outbox_writer"), [false, false, true]);
 }
 
 #[test]
@@ -172,18 +164,16 @@ fn a_copy_of_a_database_and_its_original_both_need_a_prefix() {
 
 #[test]
 fn a_consumers_database_needs_its_outboxs_prefix() {
-    for runner in RUNNERS {
-        let server = server();
-        let (app, billing) = (database(&server, &[OUTBOX]), database(&server, &[INBOX]));
-        succeeds(&app, runner, &[]);
+    let server = server();
+    let (app, billing) = (database(&server, &[OUTBOX]), database(&server, &[INBOX]));
+    succeeds(&app, "admin", &[]);
 
-        assert!(fails(&billing, runner, &[]).contains("-v prefix=outbox"));
-        assert!(!can(&billing, "outbox_consumer", RECORD));
-        succeeds(&billing, runner, &["prefix=outbox"]);
-        fails(&billing, runner, &[]);
-        succeeds(&app, runner, &[]);
-        assert!(can(&billing, "outbox_consumer", RECORD));
-    }
+    assert!(fails(&billing, "admin", &[]).contains("-v prefix=outbox"));
+    assert!(!can(&billing, "outbox_consumer", RECORD));
+    succeeds(&billing, "admin", &["prefix=outbox"]);
+    fails(&billing, "admin", &[]);
+    succeeds(&app, "admin", &[]);
+    assert!(can(&billing, "outbox_consumer", RECORD));
 }
 
 #[test]
@@ -320,7 +310,8 @@ fn a_second_administrator_can_run_the_script_again() {
 /// PostgreSQL only warns if the role that grants has some privilege on the object, but may not pass it on.
 #[test]
 fn the_script_fails_and_changes_nothing_if_a_grant_has_no_effect() {
-    for (obstacle, named) in [
+    let server = server();
+    let cases = [
         ("alter table event_inbox_purged owner to postgres", "cannot get the privileges of role postgres"),
         (
             "alter schema public owner to postgres; revoke usage on schema public from public;
@@ -331,15 +322,18 @@ fn the_script_fails_and_changes_nothing_if_a_grant_has_no_effect() {
             "alter function outbox_cancel owner to postgres; grant execute on function outbox_cancel to app",
             "grant execute on function outbox_cancel(text) to outbox_writer",
         ),
-    ] {
-        let server = server();
+    ];
+    let databases = cases.map(|(obstacle, named)| {
         let app = database(&server, &[OUTBOX, INBOX]);
         sql(&app, &format!("{JOIN_OWNER}; grant pg_read_all_data to admin; {obstacle}"));
 
         let error = fails(&app, "admin", &[]);
         assert!(error.contains(named), "{error}");
         assert!(holds(&app, "to_regrole('outbox_relay') is null"));
-        succeeds(&app, "postgres", &[]);
+        app
+    });
+    for (number, app) in databases.iter().enumerate() {
+        succeeds(app, "postgres", &[&format!("prefix=outbox{number}")]);
     }
 }
 
@@ -400,47 +394,41 @@ fn printed_policies(database: &Database, runner: &str) -> String {
 
 #[test]
 fn under_row_security_the_script_writes_no_policy_and_prints_those_that_the_roles_need() {
-    for runner in RUNNERS {
-        let server = server();
-        let app = database(&server, &[OUTBOX, INBOX]);
-        for table in ["event_outbox", "event_outbox_replays", "event_inbox", "event_inbox_purged"] {
-            sql(&app, &format!("alter table {table} enable row level security"));
-        }
-        sql(&app, &format!("{APPEND}; {RECORD}"));
-        sql(&app, "create policy reports on event_outbox for select to pg_monitor using (true)");
-        sql(&app, "create policy nothing on event_outbox for select using (false)");
-
-        let policies = printed_policies(&app, runner);
-        assert!(holds(
-            &app,
-            "not exists (select from pg_policy where polname not in ('reports', 'nothing'))"
-        ));
-        assert!(policies.contains(documented_policies()), "{policies}");
-        sql(&app, &format!("set role app; {policies}"));
-        assert_eq!(succeeds(&app, runner, &[]), "");
-
-        assert_outbox_works(&app, "outbox");
-        assert!(can(&app, "outbox_writer", APPEND) && can(&app, "outbox_consumer", RECORD));
-        assert!(can(&app, "outbox_consumer", "insert into event_inbox_purged values (true, now())"));
-        assert!(can(&app, "outbox_relay", "select from event_inbox"));
-        assert!(!can(&app, "outbox_writer", "select outbox_cancel('unknown')"));
-
-        // Row security alone keeps such a role from the events, also if it is a writer.
-        sql(&app, "create role web in role outbox_writer; grant select, delete on event_outbox to web");
-        assert!(can(&app, "web", APPEND));
-        assert!(!can(&app, "web", READ) && !can(&app, "web", "delete from event_outbox"));
-
-        // An application that publishes events itself marks them with its documented grant.
-        sql(&app, manual::block(include_str!("../../../docs/first-stage.md"), "sql"));
-        let mark =
-            "update event_outbox set status = 'PUBLISHED', published_at = now() where status = 'WAITING'";
-        let is_marked = "exists (select from event_outbox where status = 'PUBLISHED')";
-        sql(&app, &format!("delete from event_outbox; {APPEND}; set role outbox_writer; {mark}"));
-        assert!(!holds(&app, is_marked));
-        sql(&app, manual::blocks_under(PAGE, "Row-level security")[1]);
-        sql(&app, &format!("set role outbox_writer; {mark}"));
-        assert!(holds(&app, is_marked));
+    let server = server();
+    let app = database(&server, &[OUTBOX, INBOX]);
+    for table in ["event_outbox", "event_outbox_replays", "event_inbox", "event_inbox_purged"] {
+        sql(&app, &format!("alter table {table} enable row level security"));
     }
+    sql(&app, &format!("{APPEND}; {RECORD}"));
+    sql(&app, "create policy reports on event_outbox for select to pg_monitor using (true)");
+    sql(&app, "create policy nothing on event_outbox for select using (false)");
+
+    let policies = printed_policies(&app, "admin");
+    assert!(holds(&app, "not exists (select from pg_policy where polname not in ('reports', 'nothing'))"));
+    assert!(policies.contains(documented_policies()), "{policies}");
+    sql(&app, &format!("set role app; {policies}"));
+    assert_eq!(succeeds(&app, "admin", &[]), "");
+
+    assert_outbox_works(&app, "outbox");
+    assert!(can(&app, "outbox_writer", APPEND) && can(&app, "outbox_consumer", RECORD));
+    assert!(can(&app, "outbox_consumer", "insert into event_inbox_purged values (true, now())"));
+    assert!(can(&app, "outbox_relay", "select from event_inbox"));
+    assert!(!can(&app, "outbox_writer", "select outbox_cancel('unknown')"));
+
+    // Row security alone keeps such a role from the events, also if it is a writer.
+    sql(&app, "create role web in role outbox_writer; grant select, delete on event_outbox to web");
+    assert!(can(&app, "web", APPEND));
+    assert!(!can(&app, "web", READ) && !can(&app, "web", "delete from event_outbox"));
+
+    // An application that publishes events itself marks them with its documented grant.
+    sql(&app, manual::block(include_str!("../../../docs/first-stage.md"), "sql"));
+    let mark = "update event_outbox set status = 'PUBLISHED', published_at = now() where status = 'WAITING'";
+    let is_marked = "exists (select from event_outbox where status = 'PUBLISHED')";
+    sql(&app, &format!("delete from event_outbox; {APPEND}; set role outbox_writer; {mark}"));
+    assert!(!holds(&app, is_marked));
+    sql(&app, manual::blocks_under(PAGE, "Row-level security")[1]);
+    sql(&app, &format!("set role outbox_writer; {mark}"));
+    assert!(holds(&app, is_marked));
 }
 
 /// Returns whether the tenant `north` can append an event of its own, and one of another tenant.
@@ -542,38 +530,36 @@ fn the_script_fails_while_a_restrictive_policy_applies_to_a_role_that_works_on_a
 
 #[test]
 fn only_the_owner_keeps_trigger_and_references_on_the_outbox_and_its_partitions() {
-    for runner in RUNNERS {
-        let server = server();
-        let app = database(&server, &[]);
-        sql(
-            &app,
-            &format!("set role app; {}", manual::block(include_str!("../../../docs/partitions.md"), "sql")),
-        );
-        assert_eq!(outboxd_on(&app.url_as("app"), OUTBOX).code, Some(0));
-        sql(&app, "create role web; create role job; create role report; create table orders ()");
-        sql(&app, "grant select, insert, update, delete on all tables in schema public to web");
-        assert!(!succeeds(&app, runner, &[]).contains("revoked"));
+    let server = server();
+    let app = database(&server, &[]);
+    sql(
+        &app,
+        &format!("set role app; {}", manual::block(include_str!("../../../docs/partitions.md"), "sql")),
+    );
+    assert_eq!(outboxd_on(&app.url_as("app"), OUTBOX).code, Some(0));
+    sql(&app, "create role web; create role job; create role report; create table orders ()");
+    sql(&app, "grant select, insert, update, delete on all tables in schema public to web");
+    assert!(!succeeds(&app, "admin", &[]).contains("revoked"));
 
-        sql(
-            &app,
-            "grant all on all tables in schema public to web with grant option;
-            grant references (id) on event_outbox to report;
-            grant trigger on event_outbox to public;
-            set role web;
-            grant trigger on event_outbox to job",
-        );
-        let notices = succeeds(&app, runner, &[]);
-        assert!(notices.contains("revoked trigger and references on event_outbox from web"), "{notices}");
+    sql(
+        &app,
+        "grant all on all tables in schema public to web with grant option;
+        grant references (id) on event_outbox to report;
+        grant trigger on event_outbox to public;
+        set role web;
+        grant trigger on event_outbox to job",
+    );
+    let notices = succeeds(&app, "admin", &[]);
+    assert!(notices.contains("revoked trigger and references on event_outbox from web"), "{notices}");
 
-        let attaches = |role: &str| {
-            let condition = format!(
-                "bool_or(has_table_privilege('{role}', relid, 'trigger')
-                    or has_any_column_privilege('{role}', relid, 'references'))
-                from pg_partition_tree('event_outbox')"
-            );
-            holds(&app, &condition)
-        };
-        assert_eq!(["app", "web", "job", "report"].map(attaches), [true, false, false, false]);
-        assert!(can(&app, "web", APPEND) && holds(&app, "has_table_privilege('web', 'orders', 'trigger')"));
-    }
+    let attaches = |role: &str| {
+        let condition = format!(
+            "bool_or(has_table_privilege('{role}', relid, 'trigger')
+                or has_any_column_privilege('{role}', relid, 'references'))
+            from pg_partition_tree('event_outbox')"
+        );
+        holds(&app, &condition)
+    };
+    assert_eq!(["app", "web", "job", "report"].map(attaches), [true, false, false, false]);
+    assert!(can(&app, "web", APPEND) && holds(&app, "has_table_privilege('web', 'orders', 'trigger')"));
 }

@@ -90,8 +90,11 @@ mod slow {
                     "ordering_key, created_at",
                     &format!("{key}, '2020-01-01'"),
                 );
-                let behind = if expected == "due" { "due" } else { "held_back" };
-                assert_eq!([head, next].map(|id| state(&world, id, "UTC")), [expected, behind], "{values}");
+                assert_eq!(state(&world, head, "UTC"), expected, "{values}");
+                if change.is_empty() {
+                    let behind = if expected == "due" { "due" } else { "held_back" };
+                    assert_eq!(state(&world, next, "UTC"), behind, "{values}");
+                }
                 due.extend([head, next].map(|id| (id, expected == "due", values)));
             }
             let status = json(&world, &["status", "--min-age", "10m", "--time-zone", "UTC"]);

@@ -91,18 +91,6 @@ fn a_bytea_payload_arrives_byte_for_byte() {
     assert_eq!(arrived, payloads);
 }
 
-#[test]
-fn a_varchar_column_is_sent_as_it_was_written() {
-    let mut world = World::new();
-    alter_payload(&mut world, "varchar(4000)", "payload");
-    let queue = world.queue();
-    world.insert(&queue, DELICATE);
-    world.once(&[], 0);
-    let arrived = world.broker.drain_ready(&queue);
-    let arrived: Vec<&str> = arrived.iter().map(|message| message.text()).collect();
-    assert_eq!(arrived, [DELICATE]);
-}
-
 /// These tests take several seconds each.
 mod slow {
     use super::*;

@@ -20,17 +20,6 @@ fn headers_sent(headers: &str) -> FieldTable {
 }
 
 #[test]
-fn without_any_route_an_event_goes_to_the_queue_named_after_its_type() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let id = world.insert(&queue, "{}");
-    world.once(&[], 0);
-    let message = only_message(&world, &queue);
-    assert_eq!((message.exchange.as_str(), &message.routing_key), ("", &queue));
-    assert_eq!(message.id(), world.row(id).event_id);
-}
-
-#[test]
 fn the_exchange_and_routing_key_settings_apply_to_events_without_a_route() {
     let mut world = World::new();
     let (queue, exchange) = (world.queue(), unique("exchange"));
@@ -65,19 +54,20 @@ fn the_first_route_that_matches_wins() {
         routing_key = "{rest}"
         "#
     ));
-    for (event_type, queue) in [
-        ("order.created", exact),
-        ("order.line.created", wildcard),
-        ("order.line.item.created", wildcard),
-        ("order.created.v2", rest),
-        ("Order.created", rest),
-        ("ünïcode *", rest),
-    ] {
-        let id = world.insert(event_type, "{}");
-        world.once(&[], 0);
-        let message = only_message(&world, queue);
-        assert_eq!(message.id(), world.row(id).event_id, "{event_type}");
-        assert_eq!(message.kind.as_deref(), Some(event_type));
+    let cases = [
+        (exact, &["order.created"][..]),
+        (wildcard, &["order.line.created", "order.line.item.created"]),
+        (rest, &["Order.created", "order.created.v2", "ünïcode *"]),
+    ];
+    for event_type in cases.iter().flat_map(|case| case.1) {
+        world.insert(event_type, "{}");
+    }
+    world.once(&[], 0);
+    for (queue, event_types) in cases {
+        let mut arrived =
+            Vec::from_iter(world.broker.drain_ready(queue).into_iter().filter_map(|it| it.kind));
+        arrived.sort();
+        assert_eq!(arrived, event_types);
     }
 }
 
@@ -124,6 +114,7 @@ fn a_row_can_override_the_exchange_and_the_routing_key_separately() {
     world.configure(&format!(
         "[[route]]\nevent_type = \"t\"\nexchange = \"{routed}\"\nrouting_key = \"by.route\"\n"
     ));
+    let mut sent = Vec::new();
     for (exchange, key, expected) in [
         (String::from("null"), String::from("null"), (routed.as_str(), "by.route")),
         (format!("'{own}'"), "null".into(), (own.as_str(), "by.route")),
@@ -133,9 +124,14 @@ fn a_row_can_override_the_exchange_and_the_routing_key_separately() {
         ("''".into(), format!("'{queue}'"), ("", queue.as_str())),
     ] {
         let values = format!("'2020-01-01', {exchange}, {key}");
-        world.insert_with("t", "{}", "created_at, exchange, routing_key", &values);
-        world.once(&[], 0);
-        let message = only_message(&world, &queue);
+        let id = world.insert_with("t", "{}", "created_at, exchange, routing_key", &values);
+        sent.push((world.row(id).event_id, expected, values));
+    }
+    world.once(&[], 0);
+    let messages = world.broker.drain_ready(&queue);
+    assert_eq!(messages.len(), sent.len());
+    for (event_id, expected, values) in sent {
+        let message = messages.iter().find(|it| it.id() == event_id).unwrap();
         assert_eq!((message.exchange.as_str(), message.routing_key.as_str()), expected, "{values}");
     }
 }

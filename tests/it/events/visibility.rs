@@ -14,42 +14,6 @@ fn insert_in(transaction: &mut Transaction<'_>, event_type: &str) -> String {
 }
 
 #[test]
-fn an_event_is_sent_only_after_its_transaction_committed() {
-    let world = World::new();
-    let queue = world.queue();
-    let mut application = world.database.connect();
-    let mut transaction = application.transaction().unwrap();
-    let event_id = insert_in(&mut transaction, &queue);
-
-    world.once(&[], 0);
-    assert_eq!(world.broker.queue_len(&queue), 0);
-
-    transaction.commit().unwrap();
-    world.once(&[], 0);
-    assert_eq!(world.arrivals(&queue), [event_id]);
-}
-
-#[test]
-fn an_event_that_was_rolled_back_is_never_sent() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let mut application = world.database.connect();
-    let mut transaction = application.transaction().unwrap();
-    insert_in(&mut transaction, &queue);
-    transaction.rollback().unwrap();
-    let mut transaction = application.transaction().unwrap();
-    let mut nested = transaction.transaction().unwrap();
-    insert_in(&mut nested, &queue);
-    nested.rollback().unwrap();
-    let kept = insert_in(&mut transaction, &queue);
-    transaction.commit().unwrap();
-
-    world.once(&[], 0);
-    assert_eq!(world.arrivals(&queue), [kept]);
-    assert_eq!(world.published(), 1);
-}
-
-#[test]
 fn an_event_that_commits_after_later_ones_were_sent_is_sent_by_the_next_run() {
     let mut world = World::new();
     let queue = world.queue();

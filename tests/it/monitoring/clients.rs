@@ -35,7 +35,8 @@ fn connect(addr: SocketAddr) -> TcpStream {
 fn valid_and_malformed_http_requests_get_the_right_status_code() {
     let world = World::new();
     let (_relay, addr) = shown(&world, &[]);
-    wait_for_status(addr, "/readyz", 200);
+    assert_eq!(wait_for_status(addr, "/readyz", 200), "ok\n");
+    assert_eq!(get(addr, "/healthz").body, "ok\n");
     let large = format!("GET /metrics HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(1 << 20));
     // A browser may send large cookies that another program on the same host has set.
     let cookies = format!("GET / HTTP/1.1\r\nHost: {addr}\r\nCookie: {}\r\n\r\n", "x".repeat(16_000));

@@ -7,14 +7,6 @@ use crate::harness::{Postgres, PostgresOptions, Servers, breakable, free_port, w
 use crate::world::{DEADLINE, World, init};
 
 #[test]
-fn a_relay_with_working_servers_is_ready_and_alive() {
-    let world = World::new();
-    let (_relay, addr) = shown(&world, &[]);
-    assert_eq!(wait_for_status(addr, "/readyz", 200), "ok\n");
-    assert_eq!(get(addr, "/healthz").body, "ok\n");
-}
-
-#[test]
 fn a_relay_that_starts_without_its_broker_reports_the_database_as_it_is() {
     let world = World::new();
     let [no_broker, no_database] =

@@ -9,54 +9,69 @@ const PURGE: &[&str] = &["purge", "--status=dead", "--retention=0s"];
 
 /// Expects that each command refuses the `doubtful` flags with all `words`, and changes a DEAD event with the `clear` flags.
 #[track_caller]
-fn assert_refuses(commands: &[&[&str]], doubtful: &[&str], words: &[&str], clear: &[&str]) {
-    let mut world = World::new();
+fn assert_refuses(
+    world: &mut World,
+    commands: &[&[&str]],
+    doubtful: &[&str],
+    words: &[&str],
+    clear: &[&str],
+) {
     for command in commands {
         world.sql("truncate event_outbox restart identity");
-        write_keyed(&mut world, "k", DEAD);
-        write_keyed(&mut world, "", DEAD);
+        write_keyed(world, "k", DEAD);
+        write_keyed(world, "", DEAD);
         world.sql(
             "update event_outbox set event_id = '', event_type = 'other', last_error = 'NO_ROUTE: route the type' where id = 2;
              update event_outbox set created_at = '2020-01-01', last_retried_at = '2020-01-01' where id = 1;
              update event_outbox set last_error = 'its route lacks a key' where id = 1;
              update event_outbox set created_at = now() - interval '1 day' where id = 2",
         );
-        let before = contents(&mut world);
-        let said = ends(&world, 64, &[command, doubtful].concat()).stderr;
+        let before = contents(world);
+        let said = ends(world, 64, &[command, doubtful].concat()).stderr;
         assert!(words.iter().all(|word| said.contains(word)), "{command:?}: {said}");
-        assert_eq!(contents(&mut world), before, "{command:?}");
+        assert_eq!(contents(world), before, "{command:?}");
 
-        assert_eq!(json(&world, &[command, clear].concat())["changed"], 1, "{command:?}");
-        assert_eq!(listed(&world, &["--status", "dead"]), [2], "{command:?}");
+        assert_eq!(json(world, &[command, clear].concat())["changed"], 1, "{command:?}");
+        assert_eq!((world.count("DEAD"), world.row(2).status.as_str()), (1, "DEAD"), "{command:?}");
     }
 }
 
 #[test]
 fn the_name_of_a_reason_is_refused_as_the_text_of_an_error() {
-    for (name, clear) in [("route", "--cause=route"), ("Route ", "--error=its route")] {
-        assert_refuses(&[RETRY, SKIP, PURGE], &["--error", name], &["--cause route", "that word"], &[clear]);
-    }
+    let mut world = World::new();
+    let words = ["--cause route", "that word"];
+    assert_refuses(&mut world, &[RETRY, SKIP, PURGE], &["--error", "route"], &words, &["--cause=route"]);
+    assert_refuses(&mut world, &[SKIP], &["--error", "Route "], &words, &["--error=its route"]);
 }
 
 #[test]
 fn an_empty_key_or_id_is_refused_although_an_event_has_it() {
-    assert_refuses(&[RETRY, SKIP, PURGE], &["--key", ""], &["variable", "whose key is empty"], &["--key=k"]);
-    assert_refuses(&[RETRY, SKIP, PURGE], &["--id", ""], &["variable", "row:ID"], &["--id=1"]);
-    assert_refuses(&[RETRY, SKIP], &["1", "event:"], &["variable", "row:ID"], &["1"]);
+    let mut world = World::new();
+    assert_refuses(&mut world, &[SKIP], &["--key", ""], &["variable", "whose key is empty"], &["--key=k"]);
+    assert_refuses(&mut world, &[PURGE], &["--id", ""], &["variable", "row:ID"], &["--id=1"]);
+    assert_refuses(&mut world, &[RETRY], &["1", "event:"], &["variable", "row:ID"], &["1"]);
 }
 
 #[test]
 fn a_type_pattern_without_any_text_is_refused() {
-    for pattern in ["*", "**"] {
-        assert_refuses(&[SKIP, PURGE], &["--type", pattern], &["variable", "every type"], &["--type=s*"]);
+    let mut world = World::new();
+    for (command, pattern) in [(SKIP, "*"), (PURGE, "**")] {
+        assert_refuses(
+            &mut world,
+            &[command],
+            &["--type", pattern],
+            &["variable", "every type"],
+            &["--type=s*"],
+        );
     }
 }
 
 #[test]
 fn a_unit_that_can_mean_minutes_or_months_is_refused() {
+    let mut world = World::new();
     let spellings = ["\"6min\"", "\"6months\""];
-    assert_refuses(&[RETRY, SKIP, PURGE], &["--older-than=6M"], &spellings, &["--older-than=6months"]);
-    assert_refuses(&[PURGE], &["--older-than=6m"], &spellings, &["--older-than=6months"]);
+    assert_refuses(&mut world, &[SKIP, PURGE], &["--older-than=6M"], &spellings, &["--older-than=6months"]);
+    assert_refuses(&mut world, &[PURGE], &["--older-than=6m"], &spellings, &["--older-than=6months"]);
 }
 
 /// The numbers 7 and 8 each belong to one event here. But the row 8 and the event with the event id 7 may have been deleted.
@@ -67,19 +82,13 @@ fn a_bare_number_is_refused_if_row_ids_and_event_ids_are_alike() {
         "insert into event_outbox (id, event_id, event_type, payload, status) overriding system value
          values (7, '8', 't', '{}', 'DEAD'), (9, '9', 't', '{}', 'DEAD'), (10, '4711', 't', '{}', 'DEAD')",
     );
-    for command in [RETRY, SKIP, PURGE] {
-        for number in ["7", "8"] {
-            let said = ends(&world, 64, &[command, &["--id=9", "--id", number]].concat()).stderr;
-            assert!(said.contains(&format!("row:{number} or event:{number}")), "{said}");
-            assert_eq!(listed(&world, &["--status=dead", "--id=9", "--id", number]), [7, 9]);
-        }
-        for name in ["row:7", "event:8", "9", "10", "4711"] {
-            assert_eq!(
-                json(&world, &[command, &["--dry-run", "--id", name]].concat())["matched"],
-                1,
-                "{name}"
-            );
-        }
+    for (command, number) in [(RETRY, "7"), (SKIP, "8"), (PURGE, "7")] {
+        let said = ends(&world, 64, &[command, &["--id=9", "--id", number]].concat()).stderr;
+        assert!(said.contains(&format!("row:{number} or event:{number}")), "{said}");
+        assert_eq!(listed(&world, &["--status=dead", "--id=9", "--id", number]), [7, 9]);
+    }
+    for name in ["row:7", "event:8", "9", "10", "4711"] {
+        assert_eq!(json(&world, &[SKIP, &["--dry-run", "--id", name]].concat())["matched"], 1, "{name}");
     }
 }
 

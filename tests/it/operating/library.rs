@@ -85,6 +85,13 @@ fn a_retry_of_published_events_needs_their_ids_or_a_period_with_a_fixed_end() {
 /// the other row, and before it changes that row.
 #[test]
 fn a_command_leaves_an_event_that_has_changed_since_the_command_found_it() {
+    let mut world = World::new();
+    let (damaged, other) = (1, 2);
+    world.sql(&format!(
+        "create function refuse() returns trigger language plpgsql as $$ begin raise data_corrupted; end $$;
+         create trigger refuse before update or delete on event_outbox for each row when (old.id = {damaged})
+             execute function refuse()",
+    ));
     for (command, kind, change) in [
         (Command::Purge, PUBLISHED, "status = 'FAILED', published_at = null"),
         (Command::Purge, PUBLISHED, "published_at = now()"),
@@ -92,15 +99,9 @@ fn a_command_leaves_an_event_that_has_changed_since_the_command_found_it() {
         (Command::Retry, DEAD, "status = 'PUBLISHED'"),
         (Command::Retry, DEAD, "status = 'FAILED', available_at = now()"),
     ] {
-        let mut world = World::new();
+        world.sql("truncate event_outbox restart identity");
         write(&mut world, kind);
         write(&mut world, kind);
-        let (damaged, other) = (1, 2);
-        world.sql(&format!(
-            "create function refuse() returns trigger language plpgsql as $$ begin raise data_corrupted; end $$;
-             create trigger refuse before update or delete on event_outbox for each row when (old.id = {damaged})
-                 execute function refuse()",
-        ));
         let mut expected = None;
         let mut changes = Changes::default();
         let result = try_run(&world.database.url.clone(), command, Filter::default(), |so_far| {
@@ -119,10 +120,11 @@ fn a_command_leaves_an_event_that_has_changed_since_the_command_found_it() {
 
 #[test]
 fn a_command_leaves_the_events_that_are_written_while_it_runs() {
+    let mut world = World::new();
     for (command, kind, status) in
         [(Command::Retry, DEAD, "DEAD"), (Command::Skip, DEAD, "DEAD"), (Command::Purge, SKIPPED, "SKIPPED")]
     {
-        let mut world = World::new();
+        world.sql("truncate event_outbox restart identity");
         world.insert_many("t", 1_500);
         world.sql(&format!("update event_outbox set status = '{status}'"));
         let mut later = None;
@@ -152,8 +154,9 @@ fn a_purge_keeps_the_cutoff_of_its_start() {
 
 #[test]
 fn an_interrupted_skip_has_unblocked_none_of_its_events() {
+    let mut world = World::new();
     for limit in [None, Some(2_400)] {
-        let mut world = World::new();
+        world.sql("truncate event_outbox restart identity");
         let queue = world.queue();
         world.insert_many(&queue, 2_500);
         world.sql(
@@ -281,8 +284,9 @@ fn a_relay_that_runs_in_the_middle_of_a_skip_sends_only_the_first_events_of_each
 
 #[test]
 fn a_retry_or_skip_fails_if_it_leaves_an_event_but_not_if_it_is_repeated() {
+    let mut world = World::new();
     for command in [Command::Retry, Command::Skip] {
-        let mut world = World::new();
+        world.sql("truncate event_outbox restart identity");
         let [free, locked, published] = [DEAD, DEAD, PUBLISHED].map(|kind| write(&mut world, kind));
         let _relay = sending(&world, locked);
         let run_on = |ids: &[i64]| {

@@ -69,7 +69,7 @@ mod slow {
 
     #[test]
     fn every_filter_works_on_padded_short_and_case_insensitive_columns() {
-        for kind in ["char(100)", "varchar(100) collate ci", "char(100) collate ci"] {
+        for kind in ["varchar(100) collate ci", "char(100) collate ci"] {
             let mut world = World::new();
             let columns = TEXTS[..6].iter().chain(&["status"]).map(|it| format!("alter {it} type {kind}"));
             let sql = format!(

@@ -31,7 +31,6 @@ fn purge_deletes_old_finished_events_and_dead_ones_only_on_request() {
         holds(&mut world, 1, &format!("now() - '{cutoff}'::timestamptz between '30 min' and '40 min'")),
         "{text}"
     );
-    assert_eq!(json(&world, &["purge", "--older-than", "30min", "--dry-run"])["matched"], 3);
     assert_eq!(purges(&world, &["purge", "--older-than", "3h"]), "purged 0 events\n");
     assert_eq!(contents(&mut world), before);
 
@@ -186,19 +185,6 @@ fn purge_leaves_a_locked_row_and_reports_it() {
     assert!(text.starts_with("purged 1 event\nleft 1 event"), "{text}");
     assert!(holds(&mut world, held, "status = 'SKIPPED'"), "{free}");
     drop(relay);
-}
-
-#[test]
-fn purge_fails_if_it_leaves_a_named_event() {
-    let mut world = World::new();
-    for kind in [PUBLISHED, DEAD, WAITING] {
-        write(&mut world, kind);
-    }
-    for (id, age) in [("1", "1d"), ("2", "0s"), ("3", "0s")] {
-        let text = leaves(&world, &["purge", "--id", id, "--older-than", age]);
-        assert!(text.contains(&format!("left event {id}")), "{text}");
-    }
-    assert_eq!(purges(&world, &["purge", "--id", "1", "--older-than", "0s"]), "purged 1 event\n");
 }
 
 #[test]

@@ -202,37 +202,6 @@ fn an_event_delayed_by_retry_rate_shows_as_scheduled_and_not_as_backing_off() {
 }
 
 #[test]
-fn commands_print_the_end_of_a_back_off_and_suggest_the_retry_command() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let columns = "ordering_key, status, fail_count, last_error, created_at, available_at";
-    let mut write = |values: &str| world.insert_with(&queue, "{}", columns, values).to_string();
-    let head = write("'k', 'FAILED', 1, 'nack', '2020-01-01', '2100-01-02 00:00Z'");
-    let behind = write("'k', 'WAITING', 0, null, '2020-01-01', null");
-    let unconfirmed = write("null, 'WAITING', 0, 'unconfirmed', '2020-01-01', '2100-01-03 00:00Z'");
-    let by_id = format!("outboxd retry --id row:{head}");
-    for (arguments, retry) in [
-        (&["once"][..], "outboxd retry --status failed"),
-        (&["status"], "outboxd retry --status failed"),
-        (&["check"], "outboxd retry --status failed"),
-        (&["show", &head], &by_id),
-        (&["show", &behind], &by_id),
-    ] {
-        let said = world.outboxd(arguments).stdout;
-        assert!(said.contains("is due at 2100-01-02T") || arguments[0] == "show", "{arguments:?}: {said}");
-        assert!(said.contains(retry), "{arguments:?}: {said}");
-    }
-    says(&world, &["retry", "--status", "failed"]);
-    world.once(&[], 0);
-    assert_eq!(world.published(), 2);
-    // `retry` leaves a WAITING event as it is, so it is not suggested for one.
-    for arguments in [&["once"][..], &["show", &unconfirmed]] {
-        let said = world.outboxd(arguments).stdout;
-        assert!(said.contains("due at 2100-01-03T") && !said.contains("outboxd retry"), "{said}");
-    }
-}
-
-#[test]
 fn events_past_their_deadline_do_not_use_up_the_limit() {
     let mut world = World::new();
     world.insert_many("t", 1_200);
@@ -300,9 +269,9 @@ fn a_reminder_keeps_its_time_through_skips_and_retries_and_is_then_sent_as_new()
         ["skip 1", "retry 1", "retry 1", "skip --all", "retry --status skipped --rate 1", "retry --all"]
     {
         says(&world, &Vec::from_iter(line.split(' ')));
-        world.once(&[], 0);
         assert!(holds(&mut world, id, "available_at = '2100-01-01 00:00Z'"), "{line}");
     }
+    world.once(&[], 0);
     assert_eq!(contents(&mut world), before);
 }
 

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{
-    DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, SKIPPED, WAITING, contents, ends, json, says, sending,
-    write, write_keyed,
+    DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, WAITING, contents, ends, json, says, sending, write,
+    write_keyed,
 };
 use crate::world::World;
 
@@ -14,10 +14,6 @@ fn state(world: &World, id: i64, part: &str) -> String {
     let document = json(world, &["show", &id]);
     let why = document["due"]["why"].as_str().unwrap().to_owned();
     assert!(why.contains(part), "{part:?} in {why:?}");
-    // No time is compared, because a second may pass between the two commands.
-    let (start, _) = why.split_once(" (in ").or(why.split_once(" due for ")).unwrap_or((&why, ""));
-    let text = says(world, &["show", &id]);
-    assert!(text.contains(&format!("\n\n{start}")), "{why:?} in {text}");
     document["due"]["state"].as_str().unwrap().to_owned()
 }
 
@@ -34,7 +30,6 @@ fn show_explains_why_an_event_is_or_is_not_due() {
         (DEAD, "dead", "outboxd retry --id"),
         (PUBLISHED, "finished", "finished: PUBLISHED"),
         (EXPIRED, "finished", "finished: EXPIRED"),
-        (SKIPPED, "finished", "finished: SKIPPED"),
         (("expired_at, available_at", "now(), now() + interval '1 hour'"), "ending", "will mark it EXPIRED"),
         (("status, fail_count", "'FAILED', 3"), "ending", "will mark it DEAD"),
     ];

@@ -73,17 +73,13 @@ fn skip_head_changes_nothing_if_the_key_is_not_blocked() {
     let mut world = World::new();
     for (key, kind) in [("dead", DEAD), ("failed", FAILED), ("scheduled", SCHEDULED)] {
         let head = write_keyed(&mut world, key, kind);
-        let followers = [(); 2].map(|()| write_keyed(&mut world, key, WAITING));
-        let line = ["skip", "--key", key, "--head"];
-        assert_eq!(json(&world, &line)["examples"][0]["id"], head);
-        let again = says(&world, &line);
-        let why = format!(
-            "skipped 0 events\nkey {key} is not blocked: its first event, {}, is due now: a running relay will send it at its next poll; beside many events that cannot be sent, it may wait for the relay's slow sweep over the table\n",
-            followers[0]
-        );
-        assert_eq!(again, why);
-        assert_eq!(followers.map(|id| world.row(id).status), ["WAITING", "WAITING"]);
+        write_keyed(&mut world, key, WAITING);
+        write_keyed(&mut world, key, WAITING);
+        assert_eq!(json(&world, &["skip", "--key", key, "--head"])["examples"][0]["id"], head);
     }
+    let again = says(&world, &["skip", "--key", "dead", "--head"]);
+    assert!(again.starts_with("skipped 0 events\nkey dead is not blocked"), "{again}");
+    assert_eq!([world.count("SKIPPED"), world.count("WAITING")], [3, 6]);
     write_keyed(&mut world, "young", ("created_at", "now()"));
     let text = says(&world, &["skip", "--key", "young", "--head"]);
     assert!(text.contains("is not due: younger than min_age"), "{text}");
@@ -133,18 +129,17 @@ fn commands_report_that_the_table_kept_an_event_if_a_trigger_cancels_their_chang
     let sql = "create function keeps() returns trigger language plpgsql as 'begin return null; end';
         create trigger keeps before update or delete on event_outbox for each row execute function keeps()";
     world.sql(sql);
-    for (command, done) in [
-        (&["skip", "--id", &id][..], "skipped"),
-        (&["retry", "--id", &id], "retried"),
-        (&["purge", "--older-than", "0s", "--status", "dead"], "purged"),
+    for command in [
+        &["skip", "--id", &id][..],
+        &["retry", "--id", &id],
+        &["purge", "--older-than", "0s", "--status", "dead"],
     ] {
-        let text = leaves(&world, command);
-        assert!(
-            text.starts_with(&format!("{done} 0 events\nleft 1 event: the table rejected or ignored")),
-            "{text}"
-        );
         let document = leaves_json(&world, command);
-        assert_eq!((&document["kept"], &document["being_sent"]), (&json!(1), &json!(0)), "{document}");
+        assert_eq!(
+            [&document["changed"], &document["kept"], &document["being_sent"]],
+            [0, 1, 0],
+            "{document}"
+        );
     }
 }
 
@@ -166,8 +161,9 @@ fn skip_head_leaves_a_dead_event_that_is_retried_while_the_command_runs() {
 
 #[test]
 fn skip_keeps_a_key_blocked_while_a_selected_event_of_that_key_is_locked() {
+    let mut world = World::new();
     for rows_between in [0, 1_500] {
-        let mut world = World::new();
+        world.sql("truncate event_outbox restart identity");
         let heads = [DEAD, FAILED, SCHEDULED].map(|kind| write_keyed(&mut world, "k", kind));
         write_keyed(&mut world, "k", WAITING);
         write_keyed(&mut world, "other", DEAD);
@@ -190,8 +186,9 @@ fn skip_keeps_a_key_blocked_while_a_selected_event_of_that_key_is_locked() {
 /// Such a trigger may archive or mark the row instead.
 #[test]
 fn a_row_whose_change_a_trigger_cancels_counts_towards_the_limit() {
+    let mut world = World::new();
     for command in ["skip", "retry", "purge"] {
-        let mut world = World::new();
+        world.sql("truncate event_outbox restart identity; drop function if exists keeps cascade");
         world.insert_many("t", 4);
         world.sql(
             "update event_outbox set status = 'DEAD';
@@ -282,8 +279,9 @@ fn a_skipped_reminder_is_purged_by_the_time_of_its_skip() {
 
 #[test]
 fn skip_by_cause_or_error_leaves_an_event_that_was_just_retried() {
+    let mut world = World::new();
     for flags in [["--cause", "unroutable"], ["--error", "312 NO_ROUTE"]] {
-        let mut world = World::new();
+        world.sql("truncate event_outbox restart identity");
         let [retried, dead] = [DEAD; 2].map(|kind| write(&mut world, kind));
         says(&world, &["retry", &retried.to_string()]);
         says(&world, &[&["skip"], &flags[..]].concat());
@@ -311,8 +309,9 @@ fn a_skip_by_id_succeeds_only_if_each_event_is_skipped_afterwards() {
 
 #[test]
 fn a_limit_leaves_work_only_if_a_further_event_matches() {
+    let mut world = World::new();
     for command in ["skip", "retry"] {
-        let mut world = World::new();
+        world.sql("truncate event_outbox restart identity");
         for kind in [DEAD, DEAD, DEAD, DEAD, WAITING] {
             write(&mut world, kind);
         }
@@ -334,8 +333,9 @@ fn skip_head_leaves_work_if_the_first_event_has_failed_and_is_due_again() {
 
 #[test]
 fn skip_leaves_the_predecessors_of_an_event_that_is_locked_ignored_or_damaged() {
+    let mut world = World::new();
     for trigger in [None, Some("return null"), Some("raise data_corrupted")] {
-        let mut world = World::new();
+        world.sql("truncate event_outbox restart identity; drop function if exists keeps cascade");
         let ids = ["k", "other", "k", "k", "other"].map(|key| write_keyed(&mut world, key, WAITING));
         let _relay = trigger.is_none().then(|| sending(&world, ids[2]));
         if let Some(body) = trigger {

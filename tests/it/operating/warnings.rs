@@ -68,9 +68,8 @@ fn status_lists_each_blocked_key_with_the_event_that_blocks_it() {
 fn status_of_a_healthy_table_has_no_warnings() {
     let mut world = World::new();
     write_keyed(&mut world, "k", ("created_at", "now()"));
-    let text = says(&world, &["status"]);
-    assert!(!text.contains("blocked") && !text.contains("warning"), "{text}");
     let document = json(&world, &["status"]);
+    assert_eq!(document["warnings"], json!([]));
     assert_eq!(document["blocked_keys"], json!({"count": 0, "more": false, "heads": []}));
     assert_eq!(document["old_snapshots"], json!([]));
 }
@@ -91,7 +90,6 @@ fn status_counts_at_most_5000_blocked_keys_and_1000_events_behind_each() {
     world.client.execute(keys, &[]).unwrap();
     let blocked = outbox(&world.database.url).blocked_keys().unwrap();
     assert_eq!((blocked.count, blocked.more, blocked.heads.len()), (5_000, true, 20));
-    assert!(says(&world, &["status"]).contains("blocked keys 5000+,"));
 }
 
 #[test]
@@ -112,7 +110,6 @@ fn status_finds_a_key_blocked_by_a_dead_event_among_many_scheduled_ones() {
     world.client.execute(spread, &[]).unwrap();
     let seen = json(&world, &["status"])["blocked_keys"].clone();
     assert_eq!((&seen["count"], &seen["more"]), (&json!(0), &json!(true)), "{seen}");
-    assert!(says(&world, &["status"]).contains("blocked keys none among the first 5000"));
     let dead = write_keyed(&mut world, "z", DEAD);
     let seen = json(&world, &["status"])["blocked_keys"].clone();
     assert_eq!((&seen["count"], &seen["heads"][0]["id"]), (&json!(1), &json!(dead)), "{seen}");

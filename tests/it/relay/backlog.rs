@@ -153,6 +153,8 @@ mod slow {
 
     #[test]
     fn every_event_arrives_once_with_extreme_batch_window_and_worker_settings() {
+        let mut world = World::new();
+        let queue = world.queue();
         for bounds in [
             &["--batch-rows", "1"][..],
             &["--window", "1", "--workers", "8"],
@@ -160,8 +162,7 @@ mod slow {
             &["--window-bytes", "1KiB"],
             &["--batch-rows", "1", "--window", "1", "--workers", "1", "--batch-bytes", "1KiB"],
         ] {
-            let mut world = World::new();
-            let queue = world.queue();
+            world.sql("truncate event_outbox");
             world.insert_many(&queue, 50);
             let output = world.once(bounds, 0);
             assert_eq!(summed(&output, "published"), 50, "{bounds:?}");

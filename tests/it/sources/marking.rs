@@ -74,12 +74,13 @@ fn a_listed_row_is_not_moved_if_it_is_no_longer_pending() {
 /// The outbox would take these rows, but their events could never be sent.
 #[test]
 fn a_row_with_an_empty_type_or_a_too_long_event_id_or_key_stays_pending() {
+    let mut app = app_with_row(&[], "");
     for (change, why) in [
         (("event_type", "''"), "event_type is null or empty"),
         (("event_id", "repeat('é', 128)"), "event_id has more than 255 bytes"),
         (("ordering_key", "repeat('é', 513)"), "ordering_key has more than 1024 bytes"),
     ] {
-        let mut app = app_with_row(&[change], "");
+        app.configure(&app.source(&[change]));
         says(&app.once(&[], 75).stderr, &[why]);
         assert_eq!(app.pending(), 1, "{why}");
     }

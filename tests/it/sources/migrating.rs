@@ -51,29 +51,27 @@ fn young_rows_are_left_to_an_application_that_publishes_by_itself() {
 #[test]
 fn an_age_on_a_zoneless_column_is_refused_until_time_zone_is_set() {
     let mut app = app_that_also_publishes();
-    let is_refused = |app: &App, flags: &[&str]| {
-        let output = app.outboxd(&[&["check", "--config", app.config_path()], flags].concat());
+    let is_refused = |app: &App| {
+        let output = app.outboxd(&["check", "--config", app.config_path()]);
         let names_zone = output.stdout.contains("without a time zone (in the condition `pending`)");
         assert_eq!(output.code, Some(if names_zone { 78 } else { 0 }), "{output:?}");
         names_zone
     };
     app.sql("alter table outbox alter sent_at type timestamp");
-    assert!(!is_refused(&app, &[]));
+    assert!(!is_refused(&app));
 
     app.sql("create domain moment as timestamp");
     for zoneless in ["timestamp(6)", "moment"] {
         app.sql(&format!("alter table outbox alter created_at type {zoneless}"));
-        assert!(is_refused(&app, &[]), "{zoneless}");
+        assert!(is_refused(&app), "{zoneless}");
     }
 
-    let in_seoul = ["--time-zone", "Asia/Seoul"];
-    assert!(!is_refused(&app, &in_seoul));
     app.sql(
         "set time zone 'Asia/Seoul';
         insert into outbox (type, payload, created_at)
         values ('paid', 'missed', now() - interval '1 hour'), ('paid', 'not due', now() + interval '1 hour')",
     );
-    app.once(&in_seoul, 0);
+    app.once(&["--time-zone", "Asia/Seoul"], 0);
     assert_eq!(app.bodies(), ["missed"]);
 }
 

@@ -27,8 +27,8 @@ fn check_names_what_would_stop_a_row_like_one_that_was_sent() {
             insert into app (sent, body) values (true, '{{}}')"
         ));
         says(&app.problem().0, &["1 of its newest 2 rows", why]);
-        assert_eq!(check_exits_with(&app), Some(0));
     }
+    assert_eq!(check_exits_with(&app), Some(0));
 
     app.sql("insert into app (sent, body) select true, '{}' from generate_series(1, 99)");
     assert_eq!(app.problems(), [], "the odd row is no longer among the newest");

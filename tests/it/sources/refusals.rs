@@ -43,6 +43,7 @@ fn a_time_without_a_zone_is_refused_until_time_zone_is_set() {
         ("expired_at", "least(at, day::timestamp at time zone 'UTC')"),
         ("expired_at", "extra::timestamptz"),
         ("expired_at", "extra::jsonb ->> 'until'"),
+        ("expired_at", "extra"),
         ("expired_at", "moment"),
         ("expired_at", "extra::timestamp"),
         ("created_at", "zoned at time zone 'UTC'"),
@@ -51,8 +52,6 @@ fn a_time_without_a_zone_is_refused_until_time_zone_is_set() {
         app.configure(&app.source(&[(key, sql)]));
         says(&app.once(&[], 78).stderr, &[&format!("without a time zone (in {key})")]);
     }
-    app.configure(&app.source(&[("expired_at", "extra")]));
-    app.assert_refused("without a time zone (in expired_at)");
 
     let reminder = app.source(&[("pending", "not sent and at <= now()")]);
     app.configure(&reminder);
@@ -128,7 +127,8 @@ fn no_row_is_moved_into_an_outbox_that_a_restore_has_not_indexed_yet() {
         create table event_outbox (like whole including all excluding indexes);
         drop table whole cascade",
     );
-    app.assert_refused("has no index, as during a restore");
+    says(&app.once(&[], 78).stderr, &["has no index, as during a restore"]);
+    assert_eq!(app.pending(), 1);
     app.sql("alter table event_outbox add primary key (id)");
     app.once(&[], 0);
     assert_eq!(app.bodies(), ["a"]);
@@ -163,7 +163,8 @@ fn bytes_do_not_pass_through_an_encoding_that_could_change_them() {
     // These are the bytes of a broken bar in UTF-8, which EUC_JP gives back as a full-width one.
     app.sql(r"alter table app add bytes bytea; insert into app (bytes) values ('\xc2a6')");
     app.configure(&app.source(&[("payload", "bytes")]));
-    app.assert_refused("`payload` yields bytes");
+    says(&app.once(&[], 78).stderr, &["`payload` yields bytes"]);
+    assert_eq!(app.pending(), 1);
     let (_, remedy) = app.problem();
     app.sql(&remedy[remedy.find("alter table").unwrap()..remedy.find("; then run").unwrap()]);
     init(&app.database.url);
@@ -173,17 +174,18 @@ fn bytes_do_not_pass_through_an_encoding_that_could_change_them() {
 
 #[test]
 fn a_row_that_is_dated_centuries_ahead_stays_pending() {
+    let mut app = App::new(&[]);
+    app.sql("alter table app add millis int8; insert into app (body, millis) values ('a', 1700000000000)");
     for key in ["created_at", "available_at"] {
-        let mut app = App::new(&[(key, "to_timestamp(millis)")]);
-        app.sql(
-            "alter table app add millis int8; insert into app (body, millis) values ('a', 1700000000000)",
-        );
+        app.configure(&app.source(&[(key, "to_timestamp(millis)")]));
         says(&app.once(&[], 75).stderr, &["more than 100 years ahead"]);
-        assert_eq!(app.outboxd(&["check", "--config", app.config_path()]).code, Some(78));
-        app.configure(&app.source(&[(key, "to_timestamp(millis / 1000.0)"), ("expired_at", "'9999-12-31'")]));
-        app.once(&[], 0);
-        assert_eq!(app.bodies(), ["a"]);
     }
+    assert_eq!(app.outboxd(&["check", "--config", app.config_path()]).code, Some(78));
+    let time = "to_timestamp(millis / 1000.0)";
+    let times = [("created_at", time), ("available_at", time), ("expired_at", "'9999-12-31'")];
+    app.configure(&app.source(&times));
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["a"]);
 }
 
 #[test]

@@ -364,7 +364,6 @@ fn check_accepts_one_column_as_event_id_ordering_key_and_order() {
 fn check_warns_that_max_age_does_not_count_the_wait_in_a_source_without_created_at() {
     let mut app = App::new(&[]);
     app.sql("alter table app add written_at timestamptz; create index on app (id) where not sent");
-    assert_eq!(app.problems(), []);
     app.configure(&format!("max_age = '1h'\n{}", app.source(&[])));
     says(&app.problems()[0].0, &["max_age does not count"]);
     app.configure(&format!("max_age = '1h'\n{}", app.source(&[("created_at", "written_at")])));

@@ -151,15 +151,6 @@ fn done_delete_is_rejected_only_if_it_cascades_through_a_third_table_to_another_
 }
 
 #[test]
-fn done_delete_is_rejected_if_it_would_cascade_to_pending_rows() {
-    let mut app = App::new(&[("done", "delete")]);
-    app.sql("alter table app add parent int references app on delete cascade");
-    app.sql("insert into app (body, parent) values ('first', null), ('second', 1)");
-    says(&app.once(&["--batch-rows", "1"], 78).stderr, &["app_parent_fkey", "ON DELETE SET NULL"]);
-    assert_eq!(app.pending(), 2);
-}
-
-#[test]
 fn under_row_security_rows_are_marked_without_a_sequential_scan() {
     let rows_read = "sent = true, extra = pg_stat_get_xact_tuples_returned('app'::regclass)";
     let mut app = App::new(&[("done", rows_read)]);

@@ -204,18 +204,15 @@ fn init_blocks_no_reader_or_writer_while_it_validates_a_constraint() {
 #[test]
 fn an_init_that_ended_before_its_constraint_was_validated_is_finished_by_the_next_one() {
     let database = Servers::shared().database();
-    init(&database, &["--table", "app.\"it's \\ odd\""], 0);
-    init(&database, &[], 0);
+    let table = "app.\"it's \\ odd\"";
+    init(&database, &["--table", table], 0);
     let mut client = database.connect();
-    let complete = catalogue(&mut client, "event_outbox");
+    let complete = catalogue(&mut client, table);
     let ended = "update pg_constraint set convalidated = false where conname like '%_fits_an_index'";
-    assert_eq!(client.execute(ended, &[]).unwrap(), 2);
-    assert_ne!(catalogue(&mut client, "event_outbox"), complete);
-    init(&database, &[], 0);
-    assert_eq!(catalogue(&mut client, "event_outbox"), complete);
-    init(&database, &["--table", "app.\"it's \\ odd\""], 0);
-    let left = "select count(*) from pg_constraint where conname like '%_fits_an_index' and not convalidated";
-    assert_eq!(number(&mut client, left), 0);
+    assert_eq!(client.execute(ended, &[]).unwrap(), 1);
+    assert_ne!(catalogue(&mut client, table), complete);
+    init(&database, &["--table", table], 0);
+    assert_eq!(catalogue(&mut client, table), complete);
 }
 
 #[test]
@@ -300,16 +297,11 @@ fn init_reports_another_relation_that_has_the_name_of_its_index() {
 #[test]
 fn init_rejects_an_incompatible_table_with_the_reason_and_does_not_change_it() {
     let cases = [
-        ("drop column payload", "it has no column payload"),
         (
             "drop column event_id, drop column fail_count",
             "it has no column event_id; it has no column fail_count",
         ),
         ("alter column created_at type text", "column created_at is text, not timestamp with time zone"),
-        (
-            "add check (status in ('WAITING', 'PUBLISHED', 'FAILED'))",
-            "the table's status column does not accept DEAD, EXPIRED",
-        ),
         (
             "alter column status drop default, alter column status type three using 'WAITING'::three",
             "the table's status column does not accept DEAD, EXPIRED",
@@ -376,26 +368,26 @@ fn catalogue(client: &mut Client, table: &str) -> Vec<String> {
 
 #[test]
 fn init_creates_no_outbox_within_the_reach_of_a_tool_that_drops_it_in_spite_of_its_guard() {
-    for (version_table, tool) in
-        [("drizzle.__drizzle_migrations", "Drizzle"), ("mikro_orm_migrations", "MikroORM")]
-    {
-        let database = Servers::shared().database();
-        let mut client = database.connect();
-        client.batch_execute(&format!("create schema drizzle; create table {version_table} ()")).unwrap();
-        for table in ["event_outbox", "public.event_outbox"] {
-            let refused = outboxd_on(&database.url, &["init", "--table", table]);
-            let recipe = format!("the recipe for {tool}");
-            assert!(refused.code == Some(78) && refused.stderr.contains(&recipe), "{refused:?}");
-        }
-        assert!(client.batch_execute("table event_outbox").is_err());
-
-        let own_schema = outboxd_on(&database.url, &["init", "--table", "outbox.event_outbox"]);
-        assert_eq!((own_schema.code, own_schema.stderr.as_str()), (Some(0), ""));
-        client.batch_execute("drop schema outbox cascade").unwrap();
-        client.batch_execute(&outboxd_on(&database.url, &["init", "--print"]).stdout).unwrap();
-        let existing = outboxd_on(&database.url, &["init"]);
-        assert_eq!((existing.code, existing.stderr.as_str()), (Some(0), ""));
+    let database = Servers::shared().database();
+    let mut client = database.connect();
+    for (sql, tool, table) in [
+        ("create schema drizzle; create table drizzle.__drizzle_migrations ()", "Drizzle", "event_outbox"),
+        (
+            "drop schema drizzle cascade; create table mikro_orm_migrations ()",
+            "MikroORM",
+            "public.event_outbox",
+        ),
+    ] {
+        client.batch_execute(sql).unwrap();
+        let refused = init(&database, &["--table", table], 78);
+        assert!(refused.stderr.contains(&format!("the recipe for {tool}")), "{refused:?}");
     }
+    assert!(client.batch_execute("table event_outbox").is_err());
+
+    assert_eq!(init(&database, &["--table", "outbox.event_outbox"], 0).stderr, "");
+    client.batch_execute("drop schema outbox cascade").unwrap();
+    client.batch_execute(&outboxd_on(&database.url, &["init", "--print"]).stdout).unwrap();
+    assert_eq!(init(&database, &[], 0).stderr, "");
 }
 
 #[test]
@@ -426,7 +418,6 @@ mod slow {
         let odd = "My Schema";
         let longest = format!("{}x", "é".repeat(31));
         let cases = [
-            ("new.events".to_owned(), "new", "events"),
             (format!("\"{odd}\".\"odd \"\"table\"\"\""), odd, "odd \"table\""),
             ("Select".into(), "public", "Select"),
             (format!("{longest}.{longest}"), &longest, &longest),

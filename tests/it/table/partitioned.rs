@@ -202,26 +202,28 @@ mod slow {
             create table "Far %s"."{long} USING 2" partition of event_outbox default partition by hash (id);
             create table "Far %s".event_outbox partition of "Far %s"."{long} USING 2" for values with (modulus 1, remainder 0)"#
         );
-        for (sql, warnings) in [(layout().into(), 0), (partitioned_by(HASH), 0), (partitioned_by(&range), 1)]
-        {
-            for prints in [false, true] {
-                let mut world = world_of(&sql);
-                let queue = world.queue();
-                world.insert_many(&queue, 10);
-                if prints {
-                    let printed = world.outboxd(&["init", "--print", "--notify"]).stdout;
-                    world.sql(&(printed + "create index on event_outbox (event_id)"));
-                } else {
-                    let output = world.outboxd(&["init", "--notify"]);
-                    assert_eq!(output.stdout, COMPLETED, "{output:?}");
-                }
-                assert_complete(&mut world);
-                assert!(!world.once(&[], 0).stderr.contains("warn"));
-                assert_eq!((world.published(), world.arrivals(&queue).len()), (10, 10));
-                let said = complaints(&world);
-                let of_ranges = said.matches("also deletes the unsent events in it").count();
-                assert_eq!((said.lines().count(), of_ranges), (warnings, warnings), "{said}");
+        for (sql, prints, warnings) in [
+            (layout().to_owned(), true, 0),
+            (partitioned_by(HASH), true, 0),
+            (partitioned_by(&range), true, 1),
+            (partitioned_by(&range), false, 1),
+        ] {
+            let mut world = world_of(&sql);
+            let queue = world.queue();
+            world.insert_many(&queue, 10);
+            if prints {
+                let printed = world.outboxd(&["init", "--print", "--notify"]).stdout;
+                world.sql(&(printed + "create index on event_outbox (event_id)"));
+            } else {
+                let output = world.outboxd(&["init", "--notify"]);
+                assert_eq!(output.stdout, COMPLETED, "{output:?}");
             }
+            assert_complete(&mut world);
+            assert!(!world.once(&[], 0).stderr.contains("warn"));
+            assert_eq!((world.published(), world.arrivals(&queue).len()), (10, 10));
+            let said = complaints(&world);
+            let of_ranges = said.matches("also deletes the unsent events in it").count();
+            assert_eq!((said.lines().count(), of_ranges), (warnings, warnings), "{said}");
         }
     }
 

@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use socket2::{Domain, Socket, Type};
 
 use super::{IN_TIME, PASSWORD, address_of, assert_published, changed, hand_on, once, with_port};
-use crate::harness::{Broker, Output, Proc, free_port, rabbit, unique};
+use crate::harness::{Broker, Output, Proc, Servers, free_port, rabbit, unique};
 use crate::world::{OUTBOXD, World, database_env, servers_env, temp_path};
 
 /// The arguments of `unshare` that mount two files over `/etc/hosts` and `/etc/resolv.conf` in a private namespace, and
@@ -95,11 +95,11 @@ fn user_password_and_virtual_host_may_hold_any_character() {
 #[test]
 fn the_heartbeat_comes_from_the_url_and_defaults_to_ten_seconds() {
     let rabbit = rabbit();
+    let mut world = World::new();
     for (parameter, seconds) in [("", "10"), ("?heartbeat=7", "7"), ("?heartbeat=0", "0")] {
         let user = unique("heartbeat");
         rabbit.add_user(&user, PASSWORD);
         rabbit.set_permissions("/", &user, [".*", ".*", ".*"]);
-        let mut world = World::new();
         world.amqp_url = format!("amqp://{user}:{PASSWORD}@127.0.0.1:{}/%2F{parameter}", rabbit.port());
         let _relay = world.start(&["--interval", "300ms"]);
         let ask = format!(
@@ -153,7 +153,7 @@ mod slow {
     #[test]
     fn a_broker_whose_first_address_never_answers_is_reached_at_its_second() {
         let (address, _held) = swallowing();
-        let target = address_of(&World::new().amqp_url);
+        let target = address_of(Servers::shared().amqp_url());
         hand_on(SocketAddr::from(([127, 0, 0, 3], address.port())), target);
         check_second_address("127.0.0.2", "127.0.0.3", address.port(), "8s");
     }
@@ -194,7 +194,7 @@ mod slow {
     fn a_host_is_reached_at_its_second_address_if_the_first_refuses_connections() {
         // Nothing listens on this port of the IPv6 loopback address.
         let port = free_port();
-        let target = address_of(&World::new().amqp_url);
+        let target = address_of(Servers::shared().amqp_url());
         hand_on(SocketAddr::from(([127, 0, 0, 1], port)), target);
         check_second_address("::1", "127.0.0.1", port, "20s");
     }

@@ -87,10 +87,10 @@ fn after_a_failover_the_new_node_is_shown_in_the_log_on_the_status_page_and_by_t
     let shown = format!("on node <code>{}</code>", names[1]);
     wait_until("the page names it", DEADLINE, || get(page, "/").body.contains(&shown).then_some(()));
     assert!(!relay.output().1.contains("level=error"), "{relay}");
+    let field = format!("\"node\":\"{}\"", names[1]);
     wait_until("status names it", DEADLINE, || {
-        world.outboxd(&["status"]).stdout.contains(&format!("on node {}", names[1])).then_some(())
+        world.outboxd(&["status", "--json"]).stdout.contains(&field).then_some(())
     });
-    assert!(world.outboxd(&["status", "--json"]).stdout.contains(&format!("\"node\":\"{}\"", names[1])));
 }
 
 /// These tests wait for `open_timeout`, or for the three seconds that the broker takes to refuse a login.

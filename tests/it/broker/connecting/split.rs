@@ -135,7 +135,7 @@ fn a_newcomer_with_another_virtual_host_is_refused_and_changes_nothing() {
     assert_eq!((world.count("WAITING"), world.published()), (1, 0));
 
     // A separate table for each virtual host is the correct setup.
-    for command in ["init", "check", "once"] {
+    for command in ["init", "once"] {
         assert_eq!(world.outboxd(&[command, "--table", "second"]).code, Some(0));
     }
     // So is a move to the new broker after the old relay has stopped.
@@ -194,9 +194,8 @@ fn a_newcomer_beside_other_hosts_and_another_default_name_is_refused_and_changes
     let mut world = World::new();
     play_doubtful_relay(&mut world);
     world.insert(&world.queue(), "{}");
-    for refused in [world.start(&[]).wait(DEADLINE), world.once(&[], 78)] {
-        assert!(refused.code == Some(78) && refused.stderr.contains("set_cluster_name"), "{refused:?}");
-    }
+    let refused = world.start(&[]).wait(DEADLINE);
+    assert!(refused.code == Some(78) && refused.stderr.contains("set_cluster_name"), "{refused:?}");
     assert_eq!(world.outboxd(&["check"]).code, Some(78));
     assert_eq!(alerts(&world, &[]), ["other_broker"]);
     assert_eq!(world.count("WAITING"), 1);
@@ -239,16 +238,6 @@ fn a_command_without_routes_sends_nothing_beside_a_relay_that_has_some() {
     wait_for_readiness(page, "ok");
     assert_eq!(world.count("WAITING"), 1);
 
-    world.once(&["--routing-key", &routed], 0);
-    assert_eq!(world.arrivals(&routed).len(), 1);
-}
-
-#[test]
-fn a_command_with_routes_works_beside_a_relay_that_has_none() {
-    let mut world = World::new();
-    let routed = world.queue();
-    let _without_routes = resting(&world.database.url, &world.amqp_url);
-    world.insert("t", "{}");
     world.once(&["--routing-key", &routed], 0);
     assert_eq!(world.arrivals(&routed).len(), 1);
 }
@@ -346,23 +335,14 @@ fn a_role_that_cannot_read_pg_locks_still_publishes() {
 
 const ROUTE: &str = "[[route]]\nevent_type = 'order.*'\nexchange = 'amq.topic'";
 
-/// Returns whether the log and `check` warn of a relay with different routes. No command may fail because of that.
+/// Returns whether the log and `check` warn of a relay with different routes. Neither command may fail because of that.
 fn warn_of_routes(world: &World) -> [bool; 2] {
-    let [once, check, _alerts] = ["once", "check", "alerts"].map(|command| {
+    let [once, check] = ["once", "check"].map(|command| {
         let output = world.outboxd(&[command, "--config", world.config_path()]);
         assert_eq!(output.code, Some(0), "{output:?}");
         output
     });
     [once.stderr, check.stdout].map(|text| text.contains("has different routes"))
-}
-
-#[test]
-fn the_log_and_check_warn_only_if_a_running_relay_has_different_routes() {
-    let world = World::new();
-    let _other = resting(&world.database.url, &world.amqp_url);
-    assert_eq!(warn_of_routes(&world), [false, false]);
-    world.configure(ROUTE);
-    assert_eq!(warn_of_routes(&world), [true, true]);
 }
 
 #[test]
@@ -375,6 +355,7 @@ fn a_relay_that_accepts_unroutable_events_has_other_routes_than_one_that_refuses
     assert_eq!(warn_of_routes(&world), [false, false]);
     world.configure(ROUTE);
     assert_eq!(warn_of_routes(&world), [true, true]);
+    assert_eq!(world.outboxd(&["alerts", "--config", world.config_path()]).code, Some(0));
 }
 
 #[test]

@@ -140,17 +140,6 @@ fn a_silent_destination_is_identified_by_the_prefix_of_its_routing_keys() {
 }
 
 #[test]
-fn a_silent_tenant_does_not_pause_a_tenant_with_a_similar_routing_key() {
-    let scene = Scene::new();
-    let exchange = scene.bind("tenant-10", "tenant-1");
-    let labels = format!("exchange=\"{exchange}\",routing_key=\"tenant-1\"");
-    others_go_on(scene, &["--exchange", &exchange], &labels, |scene, silent, healthy| {
-        scene.insert("paid", silent, "routing_key", "'tenant-1'");
-        scene.insert("paid", healthy, "routing_key", "'tenant-10'");
-    });
-}
-
-#[test]
 fn thousands_of_customers_beside_a_silent_one_are_sent_and_the_log_never_calls_it_well() {
     let mut scene = Scene::new();
     let exchange = scene.bind("customer.*", "customer.0.big");

@@ -10,9 +10,9 @@ use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 fn the_client_certificate_of_the_url_is_presented_to_the_broker() {
     let certificates = Certificates::make();
     let parameters = trusting(certificates.ca()) + &showing(certificates.client());
-    check_delivery(&url("amqps", "localhost", listeners().strict, &parameters));
     // The certificate does no harm on a listener that requires none.
-    check_delivery(&url("amqps", "localhost", listeners().tls, &parameters));
+    let ports = [listeners().strict, listeners().tls];
+    check_delivery(&ports.map(|port| url("amqps", "localhost", port, &parameters)));
 }
 
 #[test]

@@ -101,14 +101,16 @@ fn once(database_url: &str, amqp_url: &str, code: i32) -> Output {
     output
 }
 
-/// Publishes one event with this URL, and expects it to arrive.
-fn check_delivery(amqp_url: &str) {
+/// Publishes one event with each URL, and expects it to arrive.
+fn check_delivery(amqp_urls: &[String]) {
     let mut world = world();
     let queue = world.queue();
-    let id = world.insert(&queue, "{}");
-    once(&world.database.url, amqp_url, 0);
-    assert_published(&world.row(id));
-    assert_eq!(world.arrivals(&queue), [world.row(id).event_id]);
+    for amqp_url in amqp_urls {
+        let id = world.insert(&queue, "{}");
+        once(&world.database.url, amqp_url, 0);
+        assert_published(&world.row(id));
+        assert_eq!(world.arrivals(&queue), [world.row(id).event_id]);
+    }
 }
 
 fn assert_published(row: &Row) {
@@ -141,9 +143,11 @@ fn check_refusals(cases: &[(String, i32, &[&str])]) {
 #[test]
 fn events_are_published_to_a_broker_with_a_certificate_from_a_private_ca() {
     let ca = trusting(Certificates::make().ca());
-    for host in ["localhost", "127.0.0.1"] {
-        check_delivery(&url("amqps", host, listeners().tls, &ca));
-    }
+    check_delivery(&[
+        url("amqps", "127.0.0.1", listeners().tls, &ca),
+        // A certificate for another host is accepted if `server_name_indication` matches.
+        url("amqps", "127.0.0.1", listeners().elsewhere, &(ca + "&server_name_indication=elsewhere.example")),
+    ]);
 }
 
 /// `127.1` is the same address under a name that the certificate does not have.
@@ -157,12 +161,6 @@ fn each_host_of_a_list_is_verified_under_its_own_name() {
     assert_eq!((told.code, nodes.len()), (Some(0), 2), "{told:?}");
     assert!(nodes[0].contains(" 127.1:") && nodes[0].contains("certificate verify failed"), "{told:?}");
     assert!(nodes[1].contains(" localhost:") && nodes[1].contains("accepts the login"), "{told:?}");
-}
-
-#[test]
-fn a_certificate_for_another_host_is_accepted_if_server_name_indication_matches() {
-    let parameters = trusting(Certificates::make().ca()) + "&server_name_indication=elsewhere.example";
-    check_delivery(&url("amqps", "127.0.0.1", listeners().elsewhere, &parameters));
 }
 
 #[test]
@@ -253,9 +251,8 @@ fn every_certificate_in_a_ca_bundle_is_trusted() {
     let certificates = Certificates::make();
     let [ours, other] =
         [certificates.ca(), certificates.other_ca()].map(|it| fs::read_to_string(it).unwrap());
-    let file = temp_path();
-    for bundle in [format!("{ours}{other}"), format!("# old\n{other}\n# new\n{ours}").replace('\n', "\r\n")] {
-        fs::write(&file, bundle).unwrap();
-        check_delivery(&url("amqps", "localhost", listeners().tls, &trusting(&file)));
-    }
+    let files = [temp_path(), temp_path()];
+    fs::write(&files[0], format!("{ours}{other}")).unwrap();
+    fs::write(&files[1], format!("# old\n{other}\n# new\n{ours}").replace('\n', "\r\n")).unwrap();
+    check_delivery(&files.each_ref().map(|file| url("amqps", "localhost", listeners().tls, &trusting(file))));
 }

@@ -10,20 +10,14 @@ use postgres::{Client, NoTls};
 
 use super::rows;
 use super::upgrade::{COMMAND, PRINTED};
+use crate::events::with_table;
 use crate::harness::{Postgres, PostgresOptions, Servers, describe, manual, wait_until};
 use crate::table::partitioned::layout;
 use crate::table::shapes::complaints;
-use crate::world::{DEADLINE, World, init};
+use crate::world::{DEADLINE, World};
 
 fn cancels(client: &mut Client, event_id: &str) -> bool {
     client.query_one("select outbox_cancel($1)", &[&event_id]).unwrap().get(0)
-}
-
-fn with_table(sql: &str) -> World {
-    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    world.sql(sql);
-    init(&world.database.url);
-    world
 }
 
 /// Returns the session of a role that may only append and cancel.
@@ -77,9 +71,10 @@ fn a_cancel_leaves_each_kind_of_row_as_a_skip_does_apart_from_its_mark() {
     let columns =
         format!("status, fail_count, {}, {}, {old_error}", is_now("available_at"), is_now("last_retried_at"));
     for kind in ["text", "varchar(64)"] {
+        let mut world = World::new();
+        world.sql(&format!("alter table event_outbox alter last_error type {kind}"));
         let [skipped, cancelled] = [true, false].map(|is_by_command| {
-            let mut world = World::new();
-            world.sql(&format!("alter table event_outbox alter last_error type {kind}"));
+            world.sql("truncate event_outbox");
             for shape in &shapes {
                 world.insert_with(
                     "t",

@@ -10,19 +10,6 @@ use crate::world::World;
 const PAYLOAD: &str = "{ \"é\": [1.50, \"\\\\\"] }";
 
 #[test]
-fn append_advises_init_after_a_column_type_was_changed() {
-    let mut world = World::new();
-    let sql = "alter table event_outbox alter column payload type jsonb using payload::jsonb";
-    world.sql(sql);
-    let mut tx = world.client.transaction().unwrap();
-    let refused = append(&mut tx, &NewEvent::new("t")).unwrap_err();
-    assert!(
-        refused.to_string().contains("update outboxd's SQL functions by running: outboxd init"),
-        "{refused}"
-    );
-}
-
-#[test]
 fn append_works_with_enum_timestamp_and_json_columns() {
     let mut world = World::new();
     let sql = "

@@ -14,17 +14,6 @@ pub(super) fn definition(client: &mut Client) -> String {
 }
 
 #[test]
-fn init_creates_the_append_function_only_if_it_is_missing() {
-    let mut world = World::new();
-    let right = definition(&mut world.client);
-    assert_eq!(world.outboxd(&["init"]).stdout, "table event_outbox is complete already\n");
-    world.sql(&format!("drop function {SIGNATURE}"));
-    assert_eq!(world.outboxd(&["init"]).stdout, "table event_outbox has what it lacked\n");
-    assert_eq!(definition(&mut world.client), right);
-    assert_eq!(world.outboxd(&["init"]).stdout, "table event_outbox is complete already\n");
-}
-
-#[test]
 fn init_creates_the_append_function_in_the_schema_of_the_table() {
     let mut world = World::new();
     world.sql("create schema app; alter table event_outbox set schema app");

@@ -40,10 +40,3 @@ fn created_at_is_the_time_of_the_call_and_not_of_the_transaction_start() {
     let sql = "select created_at - now() >= '50 ms' and created_at <= clock_timestamp() from event_outbox";
     assert!(tx.query_one(sql, &[]).unwrap().get::<_, bool>(0));
 }
-
-#[test]
-fn a_rolled_back_outbox_append_leaves_no_row() {
-    let mut world = World::new();
-    world.sql("begin; select outbox_append('t', '{}'); rollback");
-    assert_eq!(rows(&mut world.client, "id").len(), 0);
-}

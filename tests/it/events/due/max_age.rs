@@ -47,9 +47,10 @@ fn json(world: &World, command: &[&str]) -> Value {
 
 #[test]
 fn a_scheduled_event_expires_max_age_after_its_due_time() {
+    let mut world = World::new();
     // With many scheduled events in the table, a claim uses a different query.
     for beside in [0, 600] {
-        let mut world = World::new();
+        world.sql("truncate event_outbox restart identity");
         let queue = world.queue();
         schedule(&mut world, &queue, beside, "created_at", "now() - interval '1 day'");
         let ids = CASES.each_ref().map(|case| write(&mut world, &queue, case));

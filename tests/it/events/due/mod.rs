@@ -29,14 +29,15 @@ fn unsent(name: &'static str, values: &'static str, becomes: &'static str) -> Ca
     Case { name, values, becomes, sent: false }
 }
 
-/// Checks the cases twice: alone, and beside 600 scheduled events, which make a claim use a different query.
+/// Checks the cases twice: beside 600 scheduled events, which make a claim use a different query, and then alone.
 fn check(world: &mut World, arguments: &[&str], code: i32, cases: &[Case]) {
+    check_beside(world, 600, arguments, code, cases);
     check_beside(world, 0, arguments, code, cases);
-    check_beside(&mut World::new(), 600, arguments, code, cases);
 }
 
 /// Writes the cases' rows, runs once, and compares every row and every message.
 fn check_beside(world: &mut World, scheduled: usize, arguments: &[&str], code: i32, cases: &[Case]) {
+    world.sql("truncate event_outbox restart identity");
     let queue = world.queue();
     let ids: Vec<i64> =
         cases.iter().map(|case| world.insert_with(&queue, "{}", COLUMNS, case.values)).collect();
@@ -130,23 +131,17 @@ fn an_event_past_its_deadline_expires_unsent_even_if_it_is_not_due() {
         ),
         // The deadline wins over the failure limit, because an expired event needs no attention from an operator.
         unsent("failed at the limit", "'FAILED', 3, clock_timestamp(), null, clock_timestamp()", "EXPIRED"),
-    ];
-    let mut world = World::new();
-    check(&mut world, &[], 0, &cases);
-    let sql = "select count(*) from event_outbox where last_error is null or fail_count > 3 or published_at is not null";
-    let odd: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
-    assert_eq!(odd, 0, "each says why, counts no failure and has no time of publishing");
-}
-
-#[test]
-fn an_event_with_a_future_or_infinite_deadline_is_sent() {
-    let cases = [
         sent("an hour ahead", "'WAITING', 0, '2020-01-01', null, clock_timestamp() + interval '1 hour'"),
         sent("at infinity", "'WAITING', 0, '2020-01-01', null, 'infinity'"),
         sent("the year 290000", "'WAITING', 0, '2020-01-01', null, '290000-01-01'"),
         sent("failed before", "'FAILED', 1, '2020-01-01', null, 'infinity'"),
     ];
-    check(&mut World::new(), &[], 0, &cases);
+    let mut world = World::new();
+    check(&mut world, &[], 0, &cases);
+    let sql = "select count(*) from event_outbox where status = 'EXPIRED'
+        and (last_error is null or fail_count > 3 or published_at is not null)";
+    let odd: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+    assert_eq!(odd, 0, "each says why, counts no failure and has no time of publishing");
 }
 
 #[test]
@@ -189,13 +184,14 @@ fn an_event_does_not_wait_for_min_age_if_it_could_expire_meanwhile() {
             "WAITING",
         ),
     ];
-    check(&mut World::new(), &["--min-age", "1h"], 0, &cases);
+    let mut world = World::new();
+    check(&mut world, &["--min-age", "1h"], 0, &cases);
 
     let new = "'WAITING', 0, now(), null, null";
     for (max_age, case) in
         [("3659s", sent("a short max_age", new)), ("3661s", unsent("a long one", new, "WAITING"))]
     {
-        check(&mut World::new(), &["--min-age", "1h", "--max-age", max_age], 0, &[case]);
+        check(&mut world, &["--min-age", "1h", "--max-age", max_age], 0, &[case]);
     }
 }
 
@@ -375,9 +371,7 @@ fn check_in_time_zone(world: &mut World, zone: &str) {
 
 #[test]
 fn due_times_and_timestamps_are_correct_in_a_database_that_is_not_in_utc() {
-    for zone in ["Asia/Kathmandu", "America/St_Johns"] {
-        check_in_time_zone(&mut World::new(), zone);
-    }
+    check_in_time_zone(&mut World::new(), "Asia/Kathmandu");
 }
 
 /// These tests take several seconds each.

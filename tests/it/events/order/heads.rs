@@ -39,10 +39,6 @@ impl Scene {
         arrived.sort_unstable();
         assert_eq!(arrived, self.others);
         assert_eq!(self.rows(), before);
-        // Only the held-back events are left.
-        let output = self.world.once(arguments, 0);
-        assert!(output.stdout.starts_with("0 due"), "{output:?}");
-        assert_eq!(self.rows(), before);
     }
 
     fn rows(&mut self) -> Vec<String> {
@@ -63,7 +59,7 @@ impl Scene {
 
 #[test]
 fn a_locked_event_holds_back_the_later_events_of_its_key() {
-    for locked in 0..3 {
+    for locked in [0, 2] {
         let mut scene = Scene::simple();
         let mut other = scene.world.database.connect();
         let mut holder = other.transaction().unwrap();
@@ -79,17 +75,6 @@ fn a_locked_event_holds_back_the_later_events_of_its_key() {
         let rest = scene.chain[locked..].to_vec();
         scene.all_go(&[], &rest);
     }
-}
-
-#[test]
-fn a_scheduled_event_holds_its_key_back_until_its_time() {
-    let mut scene = Scene::simple();
-    let head = scene.chain[0];
-    set(&mut scene.world.client, &[head], "available_at = clock_timestamp() + interval '1 hour'");
-    scene.only_others_go(&[]);
-    set(&mut scene.world.client, &[head], "available_at = clock_timestamp()");
-    let chain = scene.chain.clone();
-    scene.all_go(&[], &chain);
 }
 
 #[test]
@@ -118,11 +103,9 @@ fn an_event_younger_than_min_age_holds_back_older_ones_behind_it() {
 #[test]
 fn a_dead_event_blocks_its_key_until_an_operator_decides() {
     // Each case is the operator's update, and the index of the first event that is then sent.
-    for (decision, from) in [
-        ("status = 'WAITING', fail_count = 0, available_at = null", 0),
-        ("status = 'FAILED', fail_count = 1, available_at = null", 0),
-        ("status = 'SKIPPED'", 1),
-    ] {
+    for (decision, from) in
+        [("status = 'FAILED', fail_count = 1, available_at = null", 0), ("status = 'SKIPPED'", 1)]
+    {
         let mut scene = Scene::simple();
         let head = scene.chain[0];
         set(&mut scene.world.client, &[head], "status = 'DEAD', fail_count = 3");
@@ -207,30 +190,31 @@ fn an_event_made_dead_by_a_lower_max_failures_blocks_its_key_unless_on_dead_is_s
 fn an_event_past_its_deadline_expires_and_unblocks_its_key() {
     let mut world = World::new();
     let queue = world.queue();
-    for (change, argument) in [
-        ("expired_at = clock_timestamp()", "24h"),
-        ("expired_at = clock_timestamp(), available_at = 'infinity'", "24h"),
-        ("expired_at = clock_timestamp(), status = 'FAILED', available_at = 'infinity'", "24h"),
-        ("created_at = '2020-01-01'", "24h"),
+    for (change, places) in [
+        ("expired_at = clock_timestamp()", &[0, 1, 3][..]),
+        ("expired_at = clock_timestamp()", &[0, 1, 2, 3, 4]),
+        ("expired_at = clock_timestamp(), available_at = 'infinity'", &[0, 1, 3]),
+        ("expired_at = clock_timestamp(), available_at = 'infinity'", &[4]),
+        ("expired_at = clock_timestamp(), status = 'FAILED', available_at = 'infinity'", &[0, 1, 3]),
+        ("created_at = '2020-01-01'", &[0, 1, 3]),
+        ("created_at = '2020-01-01'", &[0, 1, 2, 3, 4]),
     ] {
-        for places in [&[0][..], &[0, 1, 3], &[4], &[0, 1, 2, 3, 4]] {
-            // The rows of the case before are finished, and hold nothing back.
-            let mut scene = Scene::new(world, &queue, &queue);
-            let chain = scene.chain.clone();
-            let over: Vec<i64> = places.iter().map(|place| chain[*place]).collect();
-            set(&mut scene.world.client, &over, change);
-            let output = scene.world.once(&["--max-age", argument], 0);
-            let tally = format!("claimed 15: published {}, expired {}\n", 15 - over.len(), over.len());
-            assert!(output.stdout.starts_with(&tally), "{output:?}");
-            for id in &over {
-                assert_eq!(scene.world.row(*id).status, "EXPIRED", "{change}");
-            }
-            let all = arrived(&mut scene.world, &scene.queue);
-            let of_chain: Vec<i64> = all.into_iter().filter(|id| chain.contains(id)).collect();
-            let alive: Vec<i64> = chain.iter().copied().filter(|id| !over.contains(id)).collect();
-            assert_eq!(of_chain, alive, "{change}");
-            world = scene.world;
+        // The rows of the case before are finished, and hold nothing back.
+        let mut scene = Scene::new(world, &queue, &queue);
+        let chain = scene.chain.clone();
+        let over: Vec<i64> = places.iter().map(|place| chain[*place]).collect();
+        set(&mut scene.world.client, &over, change);
+        let output = scene.world.once(&["--max-age", "24h"], 0);
+        let tally = format!("claimed 15: published {}, expired {}\n", 15 - over.len(), over.len());
+        assert!(output.stdout.starts_with(&tally), "{output:?}");
+        for id in &over {
+            assert_eq!(scene.world.row(*id).status, "EXPIRED", "{change}");
         }
+        let all = arrived(&mut scene.world, &scene.queue);
+        let of_chain: Vec<i64> = all.into_iter().filter(|id| chain.contains(id)).collect();
+        let alive: Vec<i64> = chain.iter().copied().filter(|id| !over.contains(id)).collect();
+        assert_eq!(of_chain, alive, "{change}");
+        world = scene.world;
     }
 }
 

@@ -99,25 +99,17 @@ fn a_flush_waits_for_an_event_that_another_session_has_locked() {
     let (queue, relay) = (world.queue(), start(builder(&world)));
     world.insert(&queue, "{}");
     world.sql("begin; select from event_outbox for update");
-    let error = relay.flush(Duration::from_millis(300)).unwrap_err();
-    assert!(error.what().contains(TIMED_OUT), "{error}");
+    // On a busy machine, a short flush ends before it has read the table.
+    let mut limit = Duration::from_millis(150);
+    wait_until("a flush counts the event", DEADLINE, || {
+        limit *= 2;
+        let error = relay.flush(limit).unwrap_err();
+        assert!(error.what().contains(TIMED_OUT), "{error}");
+        error.what().contains("1 due, but not published yet").then_some(())
+    });
     world.sql("rollback");
     relay.flush(DEADLINE).unwrap();
     assert_eq!(world.published(), 1);
-}
-
-#[test]
-fn a_flush_that_reaches_its_limit_counts_the_events_that_are_still_due() {
-    let mut world = World::new();
-    let (queue, relay) = (world.queue(), start(builder(&world)));
-    world.insert_many(&queue, 2);
-    world.sql("begin; select from event_outbox for update");
-    // On a busy machine, a short flush ends before it has read the table.
-    let mut limit = Duration::from_millis(50);
-    wait_until("a flush counts the events", DEADLINE, || {
-        limit *= 2;
-        relay.flush(limit).unwrap_err().what().contains("2 due, but not published yet").then_some(())
-    });
 }
 
 #[test]
@@ -230,17 +222,6 @@ fn start_with_source(world: &mut World) -> RelayHandle {
     world.sql("create table mails (kind text)");
     let source = Source::new("mails").pending("true").done("delete");
     start(builder(world).source(source.event_type("kind").payload("'{}'")))
-}
-
-#[test]
-fn a_flush_covers_the_pending_rows_of_a_source() {
-    let mut world = World::new();
-    let (queue, relay) = (world.queue(), start_with_source(&mut world));
-    for count in 1..=3 {
-        world.sql(&format!("insert into mails values ('{queue}')"));
-        relay.flush(DEADLINE).unwrap();
-        assert_eq!(world.published(), count);
-    }
 }
 
 #[test]

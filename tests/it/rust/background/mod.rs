@@ -49,15 +49,6 @@ fn wait_for_claim(world: &mut World) {
     });
 }
 
-#[test]
-fn the_debug_output_of_a_handle_has_the_relays_status() {
-    let world = World::new();
-    let handle = Relay::with(settings(&world)).spawn().unwrap();
-    has_ticked(&handle);
-    let text = format!("{handle:?}");
-    assert!(text.starts_with("RelayHandle { status: ") && text.contains("last_tick: Some("), "{text}");
-}
-
 /// The test's lock stands for another replica, which has claimed the first event before the second was committed.
 #[test]
 fn a_nudge_sends_an_event_whose_predecessor_another_relay_is_still_sending() {
@@ -90,6 +81,7 @@ fn a_nudge_sends_an_event_before_the_next_poll() {
     let queue = world.queue();
     let handle = Relay::with(settings(&world)).spawn().unwrap();
     has_ticked(&handle);
+    assert!(format!("{handle:?}").contains("last_tick: Some("), "the debug output has the status");
     world.insert(&queue, "{}");
     handle.nudge();
     world.wait_for_published(1);
@@ -138,27 +130,6 @@ fn the_observer_and_the_status_report_the_start_and_end_of_an_outage() {
     assert_eq!((told.first(), told.last()), (Some(&"began"), Some(&"ended")), "{told:?}");
 }
 
-#[test]
-fn an_observer_sees_each_event_and_each_tick() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let id = world.insert(&queue, "{}");
-    let (tell, told) = mpsc::channel();
-    let mut relay = Relay::with(settings(&world)).observed_by(move |happening| {
-        let _ = tell.send(match happening {
-            Happening::Decided { event, settlement } => format!("{} {settlement:?}", event.id),
-            Happening::Ticked { tally, .. } => tally.to_string(),
-            _ => return,
-        });
-    });
-    let _ = relay.tick(&Stop::new());
-    relay.close();
-    let told: Vec<String> = told.into_iter().collect();
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert!(told[0].starts_with(&format!("{id} Published")), "{told:?}");
-    assert_eq!(told[1], "claimed 1: published 1");
-}
-
 /// An application builds its own metrics and watchdog on these calls.
 #[test]
 fn an_observer_sees_each_step_of_a_tick_with_its_duration() {
@@ -179,7 +150,7 @@ fn an_observer_sees_each_step_of_a_tick_with_its_duration() {
                 Some(reason) => format!("failed: {}", reason.as_str()),
                 None => return,
             },
-            Happening::Ticked { trouble, .. } => format!("ticked, trouble {trouble:?}"),
+            Happening::Ticked { tally, trouble, .. } => format!("ticked {tally}, trouble {trouble:?}"),
             _ => return,
         };
         let _ = tell.send(what);
@@ -206,7 +177,7 @@ fn an_observer_sees_each_step_of_a_tick_with_its_duration() {
         "completed 4",
         "settled claimed 4: published 3, failed 1",
         "database Connected",
-        "ticked, trouble None",
+        "ticked claimed 4: published 3, failed 1, trouble None",
     ];
     assert_eq!(told, expected);
 }

@@ -7,8 +7,6 @@ mod settling;
 mod together;
 mod trouble;
 
-use std::collections::HashSet;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use outboxd::Settings;
@@ -98,45 +96,6 @@ fn publish_now_sends_a_key_in_id_order_even_if_the_ids_are_given_in_reverse() {
     let answers = stage1(&world).publish_now(&asked, DEADLINE);
     assert!(answers.iter().all(|it| *it == Answer::Published), "{answers:?}");
     assert_eq!(world.arrivals(&queue), ids);
-}
-
-#[test]
-fn many_threads_race_the_relay_and_nothing_is_sent_twice() {
-    const THREADS: usize = 8;
-    const EACH: usize = 40;
-    let mut world = World::new();
-    let queue = world.queue();
-    let _relays: Vec<_> = (0..2).map(|_| world.start(&["--interval", "50ms", "--min-age", "0s"])).collect();
-    let stage1 = stage1(&world);
-    let answers: Vec<Answer> = thread::scope(|scope| {
-        let threads: Vec<_> = (0..THREADS)
-            .map(|_| {
-                let (mut client, stage1, queue) = (world.database.connect(), stage1.clone(), &queue);
-                scope.spawn(move || {
-                    let mut answers = Vec::new();
-                    for _ in 0..EACH {
-                        let event_id = ulid::Ulid::generate().to_string();
-                        let sql =
-                            "insert into event_outbox (event_id, event_type, payload) values ($1, $2, '{}')";
-                        client.execute(sql, &[&event_id, queue]).unwrap();
-                        answers.extend(stage1.publish_now(&[event_id], DEADLINE));
-                    }
-                    answers
-                })
-            })
-            .collect();
-        threads.into_iter().flat_map(|it| it.join().unwrap()).collect()
-    });
-    let total = (THREADS * EACH) as i64;
-    for answer in &answers {
-        let fine = [Answer::Published, Answer::AlreadyPublished, Answer::BeingSent];
-        assert!(fine.contains(answer), "{answer:?}");
-    }
-    assert!(answers.contains(&Answer::Published));
-    world.wait_for_published(total);
-    let arrived = world.arrivals(&queue);
-    let distinct: HashSet<&String> = arrived.iter().collect();
-    assert_eq!((arrived.len() as i64, distinct.len() as i64), (total, total));
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn many(world: &mut World, queue: &str, count: usize) -> Vec<String> {
 #[test]
 fn dropping_the_last_stage_1_handle_closes_its_database_session() {
     let mut world = World::new();
-    let queue = world.queue();
+    let (queue, proxy) = (world.queue(), world.proxy_broker());
     let stage1 = stage1(&world);
     let id = write(&mut world, &queue);
     assert_eq!(now(&stage1, &id), Answer::Published);
@@ -61,27 +61,16 @@ fn dropping_the_last_stage_1_handle_closes_its_database_session() {
     let other = stage1.clone();
     drop(stage1);
     assert_eq!(now(&other, &id), Answer::AlreadyPublished);
+    let sent = proxy.bytes(Direction::ToServer);
     drop(other);
+    // RabbitMQ logs a warning for each connection that ends without AMQP's closing handshake.
+    wait_until("the connection has ended", DEADLINE, || (proxy.live() == 0).then_some(()));
+    assert!(proxy.bytes(Direction::ToServer) > sent, "stage 1 sent nothing before the end");
     // A thread that was left running would still have its database session.
     let sql = "select count(*) from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()";
     wait_until("its session is gone", DEADLINE, || {
         (world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
     });
-}
-
-/// RabbitMQ logs a warning for each connection that ends without AMQP's closing handshake.
-#[test]
-fn dropping_stage_1_closes_its_broker_connection_with_a_handshake() {
-    let mut world = World::new();
-    let (queue, proxy) = (world.queue(), world.proxy_broker());
-    let stage1 = stage1(&world);
-    let id = write(&mut world, &queue);
-    assert_eq!(now(&stage1, &id), Answer::Published);
-    world.wait_for_published(1);
-    let sent = proxy.bytes(Direction::ToServer);
-    drop(stage1);
-    wait_until("the connection has ended", DEADLINE, || (proxy.live() == 0).then_some(()));
-    assert!(proxy.bytes(Direction::ToServer) > sent, "stage 1 sent nothing before the end");
 }
 
 /// These tests break a server of their own, or publish thousands of events.

@@ -6,14 +6,16 @@ use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 const COLUMNS: &str = "id serial, type text default 'QUEUE', payload text default 'x', sent bool";
 
-/// Asserts that the commands refuse the file because of this key.
+/// Asserts that the relay refuses the file because of this key.
 fn assert_refused(world: &World, file: &str, key: &str) {
+    assert_refused_by("once", world, file, key);
+}
+
+fn assert_refused_by(command: &str, world: &World, file: &str, key: &str) {
     world.configure(file);
-    for command in ["once", "check", "alerts"] {
-        let output = world.outboxd(&[command, "--config", world.config_path()]);
-        assert_eq!(output.code, Some(78), "{command}: {file}{output:?}");
-        says(&(output.stdout + &output.stderr), &[key]);
-    }
+    let output = world.outboxd(&[command, "--config", world.config_path()]);
+    assert_eq!(output.code, Some(78), "{command}: {file}{output:?}");
+    says(&(output.stdout + &output.stderr), &[key]);
 }
 
 #[test]
@@ -23,7 +25,9 @@ fn the_pollers_order_is_given_up_only_by_the_users_choice() {
         insert into outbox (payload, aggregate_id) select n, n / 3 from generate_series(1, 50) as n"
     ));
     let file = adopt(&world, "outbox").stdout;
-    assert_refused(&world, &file, "ordering_key of source 1");
+    for command in ["once", "check", "alerts"] {
+        assert_refused_by(command, &world, &file, "ordering_key of source 1");
+    }
 
     let in_sequence = Vec::from_iter((1..=50).map(|it| it.to_string()));
     assert_eq!(relayed(&world, &queue, &in_order(&file)), in_sequence);

@@ -60,14 +60,19 @@ fn unordered(file: &str) -> String {
     deleting(&deleting(file, "ordering_key"), "order_by")
 }
 
-/// Runs `init`, `check` and `once` with `configuration`, and returns the payloads that arrive.
+/// Runs `init` and `once` with `configuration`, and returns the payloads that arrive.
 fn relayed(world: &World, queue: &str, configuration: &str) -> Vec<String> {
     world.configure(configuration);
-    for command in ["init", "check", "once", "once"] {
+    for command in ["init", "once"] {
         let output = world.outboxd(&[command, "--config", world.config_path()]);
         assert_eq!(output.code, Some(0), "{configuration}{output:?}");
     }
     world.broker.drain_ready(queue).iter().map(|it| it.text().to_owned()).collect()
+}
+
+fn assert_check_passes(world: &World) {
+    let output = world.outboxd(&["check", "--config", world.config_path()]);
+    assert_eq!(output.code, Some(0), "{output:?}");
 }
 
 #[test]
@@ -88,6 +93,9 @@ fn the_configuration_from_adopt_sends_only_the_pending_rows() {
         assert!(output.stderr.contains(words), "{output:?}");
     }
     assert_eq!(relayed(&world, &queue, &in_order(&output.stdout)), ["2"]);
+    assert_check_passes(&world);
+    world.once(&[], 0);
+    assert_eq!(world.broker.queue_len(&queue), 0);
 }
 
 /// With `accept` in the route for all types, a lost binding would turn every event PUBLISHED, and raise no alert.
@@ -209,6 +217,7 @@ fn adopt_offers_a_retention_setting_if_the_source_keeps_its_sent_rows() {
     let file = unordered(&adopt(&world, "outbox").stdout);
     says(&file, &["audit and replay then do not work"]);
     assert_eq!(relayed(&world, &queue, &file.replace("# retention = ", "retention = ")), ["x"]);
+    world.once(&[], 0);
     assert!(world.client.query("table event_outbox", &[]).unwrap().is_empty());
 }
 
@@ -240,6 +249,7 @@ mod slow {
             world.sql("truncate outbox; insert into outbox values ('new', 'NEW', 0)");
             let filled = format!("{file}pending = {:?}\ndone = {:?}", cells[1], cells[3]);
             assert_eq!(relayed(&world, &queue, &filled), ["new"], "{recipe}");
+            assert_check_passes(&world);
         }
     }
 

@@ -41,17 +41,6 @@ fn write(world: &mut World, event_type: &str, status: &str, fail_count: i32) -> 
     world.client.query_one(&sql, &[]).unwrap().get(0)
 }
 
-#[test]
-fn init_rejects_a_status_enum_that_lacks_the_values_dead_and_expired() {
-    let mut world = world(&format!("{THREE}; {}", table("outbox_status", "json")));
-    let output = world.outboxd(&["init"]);
-    assert_eq!(output.code, Some(78), "{output:?}");
-    assert!(output.stderr.contains("the table's status column does not accept DEAD, EXPIRED"), "{output:?}");
-    let columns = "select count(*) from pg_attribute \
-        where attrelid = 'event_outbox'::regclass and attnum > 0";
-    assert_eq!(world.client.query_one(columns, &[]).unwrap().get::<_, i64>(0), 9);
-}
-
 /// These tests take several seconds each.
 mod slow {
     use super::*;

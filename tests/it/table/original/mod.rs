@@ -39,11 +39,13 @@ fn a_table_with_integer_ids_and_a_nullable_bigint_fail_count_is_relayed() {
     let queue = world.queue();
     let id = write(&mut world, &format!("'a', '{queue}', '{{}}', now() - interval '1 hour'"));
     let failed = write(&mut world, &format!("'b', '{queue}', '{{}}', now()"));
+    let undated = write(&mut world, &format!("'f', '{queue}', '{{}}', null"));
     let sql = "update event_outbox set status = 'FAILED', fail_count = 2 where id = $1";
     world.client.execute(sql, &[&i32::try_from(failed).unwrap()]).unwrap();
     world.once(&[], 0);
     assert_eq!(state(&mut world, id), ("PUBLISHED".into(), None));
     assert_eq!(state(&mut world, failed), ("PUBLISHED".into(), None));
+    assert_eq!(state(&mut world, undated), ("PUBLISHED".into(), None));
 }
 
 #[test]
@@ -62,15 +64,6 @@ fn a_row_without_id_type_or_payload_is_dead_and_its_neighbours_are_published() {
         assert_eq!(state(&mut world, id), ("DEAD".into(), Some(reason.into())));
     }
     assert_eq!(state(&mut world, good), ("PUBLISHED".into(), None));
-}
-
-#[test]
-fn a_row_without_a_time_of_creation_is_due() {
-    let mut world = world();
-    let queue = world.queue();
-    let id = write(&mut world, &format!("'f', '{queue}', '{{}}', null"));
-    world.once(&[], 0);
-    assert_eq!(state(&mut world, id), ("PUBLISHED".into(), None));
 }
 
 #[test]

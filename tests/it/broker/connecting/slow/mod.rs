@@ -6,8 +6,9 @@ use super::*;
 
 #[test]
 fn a_running_relay_recovers_once_a_broker_replaces_an_unresponsive_server() {
+    use Behaviour::{Garbage, HangUp, Silent, StallAfterStart, SynSwallowed};
     thread::scope(|scope| {
-        for (behaviour, _) in WAYS {
+        for behaviour in [SynSwallowed, Silent, StallAfterStart, Garbage, HangUp] {
             scope.spawn(move || recovers(behaviour));
         }
     });

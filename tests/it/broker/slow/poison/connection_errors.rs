@@ -58,25 +58,23 @@ fn the_connection_stays_open_when_the_broker_refuses_a_forbidden_or_oversized_me
         .replace("amqp:", "amqps:")
         .replace(&format!(":{}/", narrow().port()), &format!(":{}/", *TLS_PORT));
     let tls = format!("{tls}?cacertfile={}", Certificates::make().ca().display());
-    for url in [plain, tls] {
-        for (change, code) in
-            [("exchange = 'amq.direct'", "(403)"), ("payload = repeat('x', 70000)", "(406)")]
-        {
-            let mut world = world();
-            world.amqp_url = url.clone();
-            let queue = world.queue();
-            world.insert_many(&queue, 600);
-            let sql = format!(
-                "update event_outbox set payload = repeat('x', 30000); update event_outbox set {change} where id % 200 = 50"
-            );
-            world.sql(&sql);
-            let output = world.once(&["--window", &WINDOW.to_string()], 75);
-            assert!(!output.stderr.contains("connection was lost"), "{output:?}");
-            assert_eq!(states(&mut world, &queue), [("FAILED".into(), 1, 3), ("PUBLISHED".into(), 0, 597)]);
-            assert_eq!(saying(&mut world, &queue, &[code]), 3);
-            let copies = surplus(&world, &queue, 597);
-            assert!(copies <= 3 * 2 * WINDOW, "{code}: {copies}");
-        }
+    let forbidden = ("exchange = 'amq.direct'", "(403)");
+    let oversized = ("payload = repeat('x', 70000)", "(406)");
+    for (url, (change, code)) in [(&plain, forbidden), (&plain, oversized), (&tls, oversized)] {
+        let mut world = world();
+        world.amqp_url = url.clone();
+        let queue = world.queue();
+        world.insert_many(&queue, 600);
+        let sql = format!(
+            "update event_outbox set payload = repeat('x', 30000); update event_outbox set {change} where id % 200 = 50"
+        );
+        world.sql(&sql);
+        let output = world.once(&["--window", &WINDOW.to_string()], 75);
+        assert!(!output.stderr.contains("connection was lost"), "{output:?}");
+        assert_eq!(states(&mut world, &queue), [("FAILED".into(), 1, 3), ("PUBLISHED".into(), 0, 597)]);
+        assert_eq!(saying(&mut world, &queue, &[code]), 3);
+        let copies = surplus(&world, &queue, 597);
+        assert!(copies <= 3 * 2 * WINDOW, "{code}: {copies}");
     }
 }
 

@@ -8,9 +8,9 @@ mod privileges;
 
 use postgres::Client;
 
-use crate::harness::Servers;
+use crate::events::with_table;
 use crate::table::partitioned::layout;
-use crate::table::shapes::{complaints, init};
+use crate::table::shapes::complaints;
 use crate::world::World;
 
 const CHANGE: &str = "update orders set version = version + 1";
@@ -26,9 +26,7 @@ fn own_table(id: &str) -> String {
 
 /// Returns a world in which `sql` and then `init` have run, and which has an order.
 fn shop(sql: &str) -> World {
-    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    world.sql(sql);
-    init(&world, 0);
+    let mut world = with_table(sql);
     world.sql("create table orders as select 0 as version; grant all on orders to public");
     world
 }

@@ -33,17 +33,27 @@ fn assert_reported_and_mended(mut world: World, change: &str) {
     assert!(!is_alert_raised(&world), "{change}");
 
     world.sql(&append("first", "other"));
-    let said = about_order(&world);
-    assert!(said.starts_with("error") && is_alert_raised(&world), "{change}: {said}");
+    assert!(is_alert_raised(&world), "{change}");
+    assert_mended(&mut world, change);
+    // The race has emptied the table, and only events with keys raise the alert.
+    world.sql(&append("last", "other"));
+    assert!(!is_alert_raised(&world), "{change}");
+}
+
+/// Expects an error of `check`, whose remedy ends that error and restores the order.
+#[track_caller]
+fn assert_mended(world: &mut World, change: &str) {
+    let said = about_order(world);
+    assert!(said.starts_with("error"), "{change}: {said}");
     match said.rsplit_once(": ").unwrap().1 {
-        "outboxd init" => drop(init(&world, 0)),
+        "outboxd init" => drop(init(world, 0)),
         statement => {
-            assert!(init(&world, 78).contains(statement), "{change}");
+            assert!(init(world, 78).contains(statement), "{change}");
             world.sql(statement);
         }
     }
-    assert_eq!((about_order(&world), is_alert_raised(&world)), (String::new(), false), "{change}");
-    assert_eq!(plain_race(&mut world), "a b", "{change}");
+    assert_eq!(about_order(world), "", "{change}");
+    assert_eq!(plain_race(world), "a b", "{change}");
 }
 
 #[test]
@@ -261,7 +271,10 @@ mod slow {
             ("", &format!("{GIVE_AWAY}; revoke update on event_outbox from pg_monitor")),
             ("", &format!("{GIVE_AWAY}; revoke all on schema public from public")),
         ] {
-            assert_reported_and_mended(shop(table), change);
+            let mut world = shop(table);
+            world.sql(change);
+            world.sql(&append("first", "other"));
+            assert_mended(&mut world, change);
         }
     }
 
