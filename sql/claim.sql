@@ -263,7 +263,7 @@ id = any(array(select id from outboxd_wanted))
 )
 
 -- part: is_paused
--- Says whether the event's destination is paused, while the relay has paused none.
+-- True if the event's destination is paused. Usually no destination is, so a claim needs no test; see `paused`.
 false
 
 -- part: paused
@@ -283,7 +283,7 @@ id, event_id, event_type, payload, status, created_at, last_retried_at, expired_
 ordering_key, headers, exchange, routing_key, available_at, last_error
 
 -- part: over_max_age
--- Says whether the event is too old to be sent, if the setting max_age does not apply.
+-- True if the event is too old to be sent. Without the setting max_age no event is; see `is_over_max_age`.
 false
 
 -- part: is_over_max_age

@@ -21,14 +21,15 @@ outbox.id between {column} and {column}
 
 -- part: rows_by_id
 -- True if a row of `outbox` has one of the given ids, and its status meets the condition {column}. An UPDATE or DELETE
--- writes `{changed_rows CONDITION}`, for which `Column::changed_rows` chooses this part or one of the next two. A
+-- writes `{changed_rows CONDITION}`, for which `Column::changed_rows` chooses this part, `rows_by_ctid` or `rows_by_status`. A
 -- statement that may change PUBLISHED rows goes by ctid only in a table without partitions (`Column::changed_history`).
 -- No index fits a condition that is wrapped in IS TRUE, which leaves the primary key.
 -- $ids int8[]
 outbox.id = any($ids) and ({column}) is true
 
 -- part: changed_history
--- Replaces `changed_rows` in a statement that may change PUBLISHED rows.
+-- Replaces `changed_rows` in a statement that may change PUBLISHED rows. {history_rows} is the part `rows_by_id`,
+-- `rows_by_ctid` or `rows_by_status`, whichever `Column::changed_history` has chosen.
 {history_rows {column}}
 
 -- part: rows_by_ctid

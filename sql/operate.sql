@@ -69,7 +69,7 @@ from outboxd_page
 false
 
 -- part: erased_in_page
--- True for a row of the statement `page` that `page_is_erased` has found to be erased.
+-- True if the row's payload is erased. The statement `page` has that column, which only a search for erased events fills.
 is_erased
 
 -- part: aged_from
