@@ -281,11 +281,12 @@ begin
             )
         ) then
             -- A policy for another role's inserts may be one for tenants, which an open policy for the tenants' role would undo.
+            -- The consumer's policy covers all commands, so it would undo any other policy too.
             may_have_tenants := need.role in (writer, consumer) and exists (
                 select
                 from pg_policy, unnest(polroles) as named
-                where polrelid = need.relation and polpermissive and polcmd in ('*', 'a')
-                    and pg_get_userbyid(named) <> all(everybody)
+                where polrelid = need.relation and polpermissive and (need.role = consumer or polcmd in ('*', 'a'))
+                    and pg_get_userbyid(named) <> all(array_remove(everybody, need.role::text))
             );
             missing_policies := missing_policies || format(
                 case

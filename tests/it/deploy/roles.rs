@@ -459,6 +459,29 @@ fn the_printed_policies_do_not_undo_a_policy_for_a_group_of_tenants() {
     assert_eq!(north_appends(&shop), [true, false]);
 }
 
+/// The consumer's printed policy covers all commands, so it could also undo a policy that only limits reading.
+#[test]
+fn the_printed_policies_do_not_show_a_tenant_the_inbox_rows_that_a_policy_hides() {
+    let server = server();
+    let app = database(&server, &[OUTBOX, INBOX]);
+    succeeds(&app, "postgres", &[]);
+    sql(&app, "create role tenants; create role north in role tenants, outbox_consumer");
+    sql(&app, &format!("{RECORD}; alter table event_inbox enable row level security"));
+    for named in ["outbox_consumer", "north", "tenants", "public"] {
+        sql(
+            &app,
+            &format!(
+                "create policy own on event_inbox for select to {named} using (consumer = current_user)"
+            ),
+        );
+        let policies = printed_policies(&app, "postgres");
+        let mut client = app.connect();
+        client.batch_execute(&format!("begin; {policies} set local role north")).unwrap();
+        assert_eq!(client.query("select from event_inbox", &[]).unwrap().len(), 0, "{named}: {policies}");
+        client.batch_execute("rollback; drop policy own on event_inbox").unwrap();
+    }
+}
+
 #[test]
 fn the_manuals_policy_keeps_tenants_apart() {
     let server = server();
