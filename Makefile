@@ -39,7 +39,7 @@ check: ## check format and lints, and run the unit tests; needs no servers
 test: prepare ## run the unit tests, the documentation's examples and the quick tests on real servers
 	@CARGO="$(CARGO)" bash tests/suite.sh fast
 
-test-slow: ## run the tests that take long or need namespaces or further tools, the whole simulation and a minute of chaos
+test-slow: ## run the tests that take long or need namespaces or further tools, the whole simulation and a minute of chaos; WITH_LINT=yes runs `make lint` beside that
 	@sh tests/prerequisites.sh test-slow
 	@CARGO="$(CARGO)" bash tests/suite.sh slow
 

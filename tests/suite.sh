@@ -74,6 +74,13 @@ fast() {
     step integration tests --test=it --skip ::slow::
 }
 
+# Most of the chaos run is waiting, so these steps get the CPU time that it leaves.
+beside_chaos() {
+    step simulation nice -n 19 "${cargo[@]}" test --locked --lib relay::tests::simulation ||
+        echo "  cargo test --lib relay::tests::simulation" >>"$logs/again"
+    [ -z "${WITH_LINT:-}" ] || step lint nice -n 19 make -k lint || echo "  make lint" >>"$logs/again"
+}
+
 slow() {
     step build "${cargo[@]}" test --locked --no-run || return
     # The chaos run stays on the disk, so that a failure leaves its ledger there.
@@ -81,13 +88,10 @@ slow() {
         keep_data_in_memory 8
         step integration tests --test=it ::slow::
     )
-    # The simulation gets the CPU time that the chaos run leaves.
-    step simulation nice -n 19 "${cargo[@]}" test --locked --lib relay::tests::simulation >/dev/null &
-    local simulation=$!
+    beside_chaos >"$logs/beside-chaos" &
     step chaos chaos
-    wait $simulation && return
-    cat "$logs/simulation.log"
-    echo "  cargo test --lib relay::tests::simulation" >>"$logs/again"
+    wait
+    cat "$logs/beside-chaos"
 }
 
 "$1"

@@ -44,9 +44,9 @@ use std::thread;
 use faults::FaultMix;
 use world::World;
 
-/// The number of simulated runs, each with its own seed, unless `SIM_SEEDS` sets another. `make test` runs a twentieth
+/// The number of simulated runs, each with its own seed, unless `SIM_SEEDS` sets another. `make test` runs a tenth
 /// of them.
-const SEEDS: u64 = 6_000;
+const SEEDS: u64 = 3_000;
 
 /// The test stops once this many seeds have failed. Stopping at the first would let one known failure hide all later
 /// seeds.

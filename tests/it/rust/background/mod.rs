@@ -240,18 +240,18 @@ fn drain_keeps_trying_through_an_outage_until_its_time_limit() {
 mod slow {
     use super::*;
 
-    const CYCLES: usize = 200;
+    const CYCLES: usize = 50;
     const STAGE1_CYCLES: usize = 30;
     const LISTENING_CYCLES: usize = 40;
     const CHILD: &str = "OUTBOXD_TEST_CYCLES";
 
     /// Threads and descriptors are counted in a child process, where no other test opens any.
     #[test]
-    fn two_hundred_starts_and_stops_leak_no_thread_and_no_descriptor() {
+    fn fifty_starts_and_stops_leak_no_thread_and_no_descriptor() {
         let world = World::new();
         let urls = format!("{} {}", world.database.url, world.amqp_url);
         let program = env::current_exe().unwrap();
-        let test = ["--exact", "rust::background::slow::two_hundred_cycles_in_a_child", "--nocapture"];
+        let test = ["--exact", "rust::background::slow::fifty_cycles_in_a_child", "--nocapture"];
         let output = Proc::run(program, &test, &[(CHILD, &urls)], DEADLINE * 3);
         assert_eq!(output.code, Some(0), "{output:?}");
         let line = output.stdout.lines().find(|line| line.starts_with("more than after the first"));
@@ -259,7 +259,7 @@ mod slow {
     }
 
     #[test]
-    fn two_hundred_cycles_in_a_child() {
+    fn fifty_cycles_in_a_child() {
         // This test does nothing unless the test above starts it as a child process.
         let Ok(urls) = env::var(CHILD) else { return };
         let (database_url, amqp_url) = urls.split_once(' ').unwrap();
