@@ -394,21 +394,21 @@ impl ReplayRun<'_> {
             }
             if self.replay.dry_run {
                 self.replayed.sent += count as u64;
-                for (row, _) in &ready {
-                    window.decide(*row, ReplayOutcome::Sent);
+                for (position, _) in &ready {
+                    window.decide(*position, ReplayOutcome::Sent);
                 }
                 continue;
             }
 
             self.waves += 1;
-            let job = |(row, message)| Job::new(JobId { claim: self.waves, row }, message);
+            let job = |(position, message)| Job::new(JobId { claim: self.waves, row: position }, message);
             self.session.send(ready.into_iter().map(job).collect());
             let mut nacks = 0;
             for _ in 0..count {
                 match self.receive()? {
-                    (row, Some(outcome)) => {
+                    (position, Some(outcome)) => {
                         self.replayed.sent += u64::from(outcome == ReplayOutcome::Sent);
-                        window.decide(row, outcome);
+                        window.decide(position, outcome);
                         last_progress = Instant::now();
                     }
                     (_, None) => nacks += 1,
@@ -445,8 +445,9 @@ impl ReplayRun<'_> {
         Ok(())
     }
 
-    /// Waits for the broker's next answer, and returns the row id and its outcome, which is `None` if the event must be
-    /// sent again, as after a nack. A failure that would hit all other events too is returned as an error.
+    /// Waits for the broker's next answer, and returns the event's position and its outcome, which is `None` if the
+    /// event must be sent again, as after a nack. A failure that would hit all other events too is returned as an
+    /// error.
     fn receive(&mut self) -> Result<(i64, Option<ReplayOutcome>)> {
         // This loop needs no deadline, because the publisher itself times out when a confirm does not arrive.
         let (id, outcome) = loop {

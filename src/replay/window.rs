@@ -62,8 +62,8 @@ impl ReplayWindow {
         self.fetched = Instant::now();
     }
 
-    /// Returns the messages that may be sent together now, each with its row id. The result is empty once every event
-    /// has an outcome.
+    /// Returns the messages that may be sent together now, each with its position in the window, because a table
+    /// without a primary key may repeat an id. The result is empty once every event has an outcome.
     pub(super) fn ready(
         &mut self,
         replay: &Replay,
@@ -74,7 +74,7 @@ impl ReplayWindow {
         let mut ready = Vec::new();
         let mut leaving = HashSet::new();
         let mut refused = HashSet::new();
-        for (event, outcome) in &mut self.slots {
+        for (position, (event, outcome)) in (0..).zip(&mut self.slots) {
             let key = real_key(event.ordering_key.as_ref());
             if outcome.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
                 let is_held = key.is_some_and(|key| held_keys.contains(key) || refused.contains(key));
@@ -93,7 +93,7 @@ impl ReplayWindow {
                 match built {
                     Ok(message) => {
                         leaving.extend(key);
-                        ready.push((event.id, message));
+                        ready.push((position, message));
                     }
                     Err(ended) => *outcome = Some(ended),
                 }
@@ -105,9 +105,8 @@ impl ReplayWindow {
         ready
     }
 
-    pub(super) fn decide(&mut self, row: i64, decided: ReplayOutcome) {
-        let index = self.slots.binary_search_by_key(&row, |(event, _)| event.id);
-        if let Some((_, outcome)) = index.ok().and_then(|index| self.slots.get_mut(index)) {
+    pub(super) fn decide(&mut self, position: i64, decided: ReplayOutcome) {
+        if let Some((_, outcome)) = usize::try_from(position).ok().and_then(|it| self.slots.get_mut(it)) {
             *outcome = Some(decided);
         }
     }
@@ -171,7 +170,7 @@ mod tests {
     fn an_event_waits_for_the_confirm_of_the_previous_event_with_its_key() {
         let config = Settings::builder("postgres://h/d", "amqp://h").build().unwrap();
         let keys = [Some("a"), Some("a"), None, None, Some("b"), Some("b"), Some("held")];
-        let events = (1..).zip(keys).map(|(id, key)| {
+        let events = (0..).zip(keys).map(|(id, key)| {
             let event = Event { ordering_key: key.map(Into::into), ..Event::new(id, "e", "t") };
             Row { payload: crate::event::Payload::Stored(vec![]), ..event.into() }
         });
@@ -180,12 +179,12 @@ mod tests {
             let ready = window.ready(&Replay::to("q"), &config, &["held".into()].into());
             Vec::from_iter(ready.iter().map(|it| it.0))
         };
-        assert_eq!(ready(&mut window), [1, 3, 4, 5]);
-        window.decide(3, ReplayOutcome::Sent);
-        window.decide(5, ReplayOutcome::Refused("too large".into()));
-        assert_eq!(ready(&mut window), [1, 4], "these two were nacked");
-        window.decide(1, ReplayOutcome::Sent);
-        assert_eq!(ready(&mut window), [2, 4]);
-        assert_eq!(Vec::from_iter(window.finished().map(|it| it.0.id)), [1]);
+        assert_eq!(ready(&mut window), [0, 2, 3, 4]);
+        window.decide(2, ReplayOutcome::Sent);
+        window.decide(4, ReplayOutcome::Refused("too large".into()));
+        assert_eq!(ready(&mut window), [0, 3], "these two were nacked");
+        window.decide(0, ReplayOutcome::Sent);
+        assert_eq!(ready(&mut window), [1, 3]);
+        assert_eq!(Vec::from_iter(window.finished().map(|it| it.0.id)), [0]);
     }
 }

@@ -322,6 +322,18 @@ fn a_new_consumer_misses_no_event_between_the_replayed_history_and_live_events()
 }
 
 #[test]
+fn replay_sends_each_of_two_rows_with_the_same_id_once() {
+    let mut shop = Shop::with(4);
+    shop.sql("alter table event_outbox drop constraint event_outbox_pkey, alter id drop identity");
+    shop.set("id = 2 where id = 3");
+    shop.json(0, &format!("{REPLAY} --since 1d --dry-run"), json!({ "sent": 4 }));
+    shop.json(0, &format!("{REPLAY} --since 1d"), json!({ "sent": 4 }));
+    let mut arrivals = shop.arrivals();
+    arrivals.sort();
+    assert_eq!(arrivals, named(1..=4));
+}
+
+#[test]
 fn replay_sends_the_other_events_if_one_row_cannot_be_read() {
     let mut shop = Shop::on(crate::operating::odd::encoded("WIN1252"));
     shop.add(1, 5);
