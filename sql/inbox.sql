@@ -114,11 +114,39 @@ limit $page_rows
 -- The LIMIT forces one look-up for each id. Without statistics the planner may read all rows of the consumer.
 -- $consumer text
 -- $event_ids text[]
-select
-    coalesce(array_agg(wanted.event_id), '{}') as ids,
-    coalesce(array_agg(coalesce(date_part('epoch', received_at::timestamptz), 'infinity')), '{}') as times
+select {ids_and_times}
 from unnest($event_ids) as wanted (event_id)
 cross join lateral (select received_at from event_inbox where consumer = $consumer and event_id = wanted.event_id limit 1) as found
+
+-- name: handled_by_any
+-- Works like `handled`, for whichever of the first consumers has handled an event.
+-- Index: primary key, with one look-up for each id and consumer. Locks: none.
+-- $event_ids text[]
+with recursive {first_consumers}
+select {ids_and_times}
+from unnest($event_ids) as wanted (event_id)
+cross join lateral (
+    select received_at
+    from consumers, lateral (select received_at from event_inbox where consumer = name and event_id = wanted.event_id limit 1) as own
+    limit 1
+) as found
+
+-- part: ids_and_times
+-- Lists the result of `handled`.
+coalesce(array_agg(wanted.event_id), '{}') as ids,
+coalesce(array_agg(coalesce(date_part('epoch', received_at::timestamptz), 'infinity')), '{}') as times
+
+-- part: first_consumers
+-- Defines a recursive table expression with the first consumers by name. Its last row may have no name.
+-- Index: primary key, with one look-up for each consumer, however many rows it has.
+-- $consumers_max int4
+consumers (name, number) as (
+    select (select consumer from event_inbox order by consumer limit 1), 1
+    union all
+    select (select consumer from event_inbox where consumer > name order by consumer limit 1), number + 1
+    from consumers
+    where name is not null and number < $consumers_max
+)
 
 -- name: access
 -- Returns whether the inbox and the table of its cutoff exist, and whether row security applies to the role on the inbox.
@@ -134,14 +162,7 @@ from to_regclass('event_inbox') as inbox
 -- inbox's cutoff, which {cutoff} yields.
 -- Index: primary key, with two look-ups for each consumer, however many rows it has. Locks: none.
 -- $event_id text
--- $consumers_max int4
-with recursive consumers (name, number) as (
-    select (select consumer from event_inbox order by consumer limit 1), 1
-    union all
-    select (select consumer from event_inbox where consumer > name order by consumer limit 1), number + 1
-    from consumers
-    where name is not null and number < $consumers_max
-)
+with recursive {first_consumers}
 select name::text, {time receipt.received_at} as handled_at, {age receipt.received_at} as handled_age,
     {time purged.cutoff} as cutoff, {age purged.cutoff} as cutoff_age
 from consumers

@@ -100,6 +100,20 @@ end loop;
 end
 {outer};
 
+-- name: index_if_small
+-- Runs the statement that builds the index on published_at, unless that would block the writers for long.
+do {outer}
+begin
+if exists (select from pg_index join pg_class on oid = indexrelid where indrelid = to_regclass({table_name}) and relname = {index_name}) then
+    return;
+elsif exists (select from {table} offset 100000) then
+    raise warning 'the outbox is too large to get its index on published_at without blocking writers: run outboxd init';
+else
+    {statement}
+end if;
+end
+{outer};
+
 -- name: index_drop
 -- Drops the invalid index that an interrupted concurrent build has left, so that the index can be built again. The
 -- statement cannot run in a transaction. Locks: none that keep readers or writers out.

@@ -214,15 +214,16 @@ limit $kinds_max
 -- Returns the next page of ids of the events with the given statuses.
 -- Index: the partial index on the ids of unfinished rows, or of FAILED and DEAD rows. Locks: none.
 -- $first_id int8
+-- $page_rows int8
 select outbox.id::bigint
 from {table} as outbox
 where status in ({statuses}) and outbox.id >= $first_id
 order by outbox.id
-limit 1000
+limit $page_rows
 
 -- name: readable
 -- Reads the values from which the rows' messages are built. Fails if a value is damaged or cannot be converted to
--- UTF-8.
+-- UTF-8. The status keeps the server from looking each id up in every partition of the history.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 -- $seconds float8: the statement reads no further row after this time
@@ -233,7 +234,7 @@ select sum(
 from (
     select event_id, event_type, ordering_key, headers, exchange, routing_key, payload
     from {table}
-    where id = any($ids)
+    where id = any($ids) and status <> 'PUBLISHED'
     order by id
 ) as outbox
 where clock_timestamp() < statement_timestamp() + make_interval(secs => $seconds)

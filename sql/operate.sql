@@ -12,7 +12,6 @@
 -- $older_than float8: in seconds before $began
 -- $newer_than float8
 -- $published_since float8: in seconds since 1970
--- $published_until float8
 -- $error text: a text to find in last_error, or the name of a reason
 -- $cause text: the name of a reason
 -- $after int8: the page begins after this row id
@@ -27,10 +26,13 @@
 with outboxd_page as materialized (
     select
         id::bigint, event_type, ordering_key, status, created_at, last_retried_at, expired_at, fail_count, available_at,
-        published_at, last_error, {page_is_erased} as is_erased
+        published_at, last_error, {page_is_erased} as is_erased, {page_headers} as headers
     from {table} as outbox
     where ($after is null or id {beyond} $after)
         and ($ids is null or id = any($ids))
+        -- These two conditions only keep the server from looking each id up in every partition.
+        and ($ids is null or $published_since is null or published_at is null or published_at >= to_timestamp($published_since))
+        and ($ids is null or $statuses is null or status::text = any($statuses))
         and ($index <> 'unfinished' or status in ('WAITING', 'FAILED'))
         and ($index <> 'refused' or status in ('FAILED', 'DEAD'))
         and ($index <> 'keys' or (status in ('WAITING', 'FAILED', 'DEAD') and {of_key $key}))
@@ -43,13 +45,10 @@ outboxd_matched as materialized (
     where ($last_id is null or id {up_to} $last_id)
         and ($types is null or (event_type::text collate "C") like any($types))
         and ($key is null or (ordering_key collate "C") = $key)
-        and ($statuses is null or status::text = any($statuses))
+        and {has_status_and_period}
         and ($older_than is null or {aged_from} <= to_timestamp($began) - make_interval(secs => $older_than))
         and ($newer_than is null or case when status::text = 'EXPIRED' then {expiry_time} else created_at end
             >= to_timestamp($began) - make_interval(secs => $newer_than))
-        and ($published_since is null or {published} >= to_timestamp($published_since))
-        -- Times are printed in whole milliseconds, and a printed time must select its own event.
-        and ($published_until is null or date_trunc('milliseconds', {published}) <= to_timestamp($published_until))
         and ($error is null or {has_error})
         and ($cause is null or {has_cause})
         and {applies}
@@ -59,14 +58,37 @@ outboxd_matched as materialized (
 select
     {last}(id) as last,
     count(*) as length,
+    count(*) filter (where {has_status_and_period}) as listable,
     coalesce(bool_and({ends}), false) as ends,
     array(select id from outboxd_matched order by id {direction}) as matched,
     array(select note from outboxd_matched order by id {direction}) as notes
 from outboxd_page
 
+-- part: has_status_and_period
+-- True if a row meets the conditions by which an index by time can narrow a search. `listable` counts such rows.
+-- $statuses text[]
+-- $published_since float8
+-- $published_until float8
+(
+    ($statuses is null or status::text = any($statuses))
+    and ($published_since is null or {published} >= to_timestamp($published_since))
+    -- Times are printed in whole milliseconds, and a printed time must select its own event.
+    and ($published_until is null or date_trunc('milliseconds', {published}) <= to_timestamp($published_until))
+)
+
 -- part: page_is_erased
 -- A search for erased events replaces this part with `is_erased`. Other searches do not read the headers.
 false
+
+-- part: page_headers
+-- A search for a header replaces this part with the column. Other searches need no privilege on it.
+null::jsonb
+
+-- part: has_header
+-- True if the row has a header whose value reads as the given text, so that 7 and "7" both match 7.
+-- $header_name text
+-- $header_value text
+((headers ->> $header_name) collate "C") = $header_value
 
 -- part: erased_in_page
 -- True if the row's payload is erased. The statement `page` has that column, which only a search for erased events fills.
@@ -386,8 +408,8 @@ set constraints all immediate
 -- Index: primary key. Locks: the rows. A locked row is skipped.
 -- $statuses text[]: a row is changed only if it still has one of these statuses
 --
--- There is deliberately no index for finding old rows, because it would slow down the writing of every event. A purge
--- reads the table from the lowest id upwards, and stops at a page of recent rows.
+-- No index has the time at which a row of any status was finished. So a purge reads the table from the lowest id upwards,
+-- and stops at a page of recent rows.
 with outboxd_free as materialized (
     select id
     from {table} as outbox

@@ -1,8 +1,7 @@
 -- These statements find the due events without reading the many events that may be scheduled or in back-off. They need
 -- the indexes of schema/0016_due.sql.
 --
--- Counting the scheduled events still reads them all, as `status`, the metrics and an idle `once --json` do. A `once` that
--- reaches its limit on events or time may read them too, to tell whether more is due.
+-- A `once` that reaches its limit on events or time may still read all scheduled events, to tell whether more is due.
 
 -- part: tried
 -- Yields 1 for an event that has been attempted, and otherwise 0. This is the first column of the index by due time.
@@ -48,11 +47,15 @@ select coalesce(
 ) is not null as are_all
 
 -- name: are_many
--- Returns whether so many events wait for their due time that a claim should first look up the due ones with the
--- statement `due_ids`, which costs a round trip. That is the case if at least 500 events are unfinished, and at least
--- 20 of them have a due time in the future. The statement is sent together with `claim::begin`.
--- Index: the partial index by due time, and the partial index on the ids of unfinished rows. Locks: none.
-select coalesce(
+-- Returns whether a claim should first look up the due events with the statement `due_ids`, which costs a round trip. The
+-- statement is sent together with `claim::begin`.
+-- Index: as in `has_many_scheduled`. Locks: none.
+select {has_many_scheduled} as are_many
+
+-- part: has_many_scheduled
+-- True if at least 500 events are unfinished, and at least 20 of them have a due time in the future.
+-- Index: the partial index by due time, and the partial index on the ids of unfinished rows.
+coalesce(
     (
         select (select true from {table} where status in ('WAITING', 'FAILED') order by id desc offset 499 limit 1)
         {by_due_time} and {tried} in (0, 1) and available_at > statement_timestamp()
@@ -61,7 +64,35 @@ select coalesce(
         limit 1
     ),
     false
-) as are_many
+)
+
+-- name: counted
+-- Counts the events that were never attempted, and have reached neither their due time nor their deadline. They are
+-- scheduled, whatever the settings are, so their rows need not be read. `ids` lists all other unfinished rows. Looking those
+-- up pays only if they are under a tenth of the unfinished rows, so the statement otherwise returns no row.
+-- Index: the partial indexes by due time, on expired_at, and on the ids of unfinished rows. Locks: none.
+-- $ids_max int8
+select ids, unfinished - listed as scheduled
+from (select {unfinished_rows} as unfinished offset 0) as total, lateral (
+    select coalesce(array_remove(array_agg(id::bigint), null), '{}') as ids, count(*) as listed
+    from (
+        (select id {by_due_time} and {tried} = any(array[1]) order by {tried}, available_at)
+        union all
+        (select id {by_due_time} and {tried} = any(array[0]) and available_at is null order by {tried}, available_at)
+        union all (
+            select id {by_due_time} and {tried} = any(array[0]) and available_at <= statement_timestamp()
+            order by {tried}, available_at
+        )
+        union all (
+            select id
+            from {table}
+            where status in ('WAITING', 'FAILED') and available_at > statement_timestamp() and {is_overdue} and ({tried} = 0) is true
+            order by expired_at
+        )
+        limit least(unfinished / 10, $ids_max)
+    ) as others
+) as counted
+where {has_many_scheduled} and listed < least(unfinished / 10, $ids_max)
 
 -- name: due_ids
 -- Tells a claim where to look. The result `ids` lists all due rows. If there are too many, `ids` is null, and the claim

@@ -5,23 +5,32 @@
 -- the status, because the stored text may be invalid and would then fail the query.
 -- Scans the table. Locks: none.
 select {status} as status, events, example
-from (select status, count(*) as events, min(id)::bigint as example from {table} group by status) as counted
+from (select status, count(*) as events, min(id)::bigint as example from {counted_rows} group by status) as counted
+
+-- part: counted_rows
+-- Names the rows that `counts` reads.
+{table}
+
+-- part: some_counted_rows
+-- Replaces `counted_rows` for a caller that wants the counts only of a small table.
+-- $rows_max int8
+(select status, id from {table} limit $rows_max) as some_rows
 
 -- name: unfinished_counts
 -- Counts the WAITING, FAILED and DEAD events. Finished rows are not read, however many there are.
 -- Index: the partial indexes on the ids of unfinished rows and of FAILED and DEAD rows.
 -- Locks: none.
-select unfinished.waiting, unfinished.failed, dead.events as dead
+select {unfinished_rows} - failed as waiting, failed, dead
 from (
-    select
-        count(*) filter (where status = 'WAITING') as waiting,
-        count(*) filter (where status = 'FAILED') as failed
-    from (select status from {table} where status in ('WAITING', 'FAILED') order by id) as rows
-) as unfinished
-cross join (
-    select count(*) as events
-    from (select from {table} where status = 'DEAD' order by id) as rows
-) as dead
+    select count(*) filter (where status = 'FAILED') as failed, count(*) filter (where status = 'DEAD') as dead
+    from (select status from {table} where status in ('FAILED', 'DEAD') order by id) as rows
+) as refused
+
+-- part: unfinished_rows
+-- Yields the number of WAITING and FAILED events. The query names no column beside the id, so that the index alone can
+-- answer it.
+-- Index: the partial index on the ids of unfinished rows.
+(select count(*) from (select from {table} where status in ('WAITING', 'FAILED') order by id) as rows)
 
 -- part: due_since
 -- Yields the time at which an event became due. Any wait for an earlier event of its key is ignored.
@@ -69,6 +78,7 @@ coalesce(available_at > statement_timestamp() and {state} in ('backing_off', 'sc
 -- so an event that a relay is sending counts as due. The statement has no join, whose method would depend on
 -- statistics.
 -- $rows_max int8: how many events to read at each end, or null for all
+-- $ids int8[]: if not null, only these rows are read
 --
 -- `due_for` is the longest time that an event has been due. It covers only events without a key, and FAILED events that
 -- are the first of their key. A WAITING event that is now the first of its key may have been blocked by an earlier
@@ -77,14 +87,14 @@ coalesce(available_at > statement_timestamp() and {state} in ('backing_off', 'sc
 with outboxd_oldest as materialized (
     select {backlog_columns}
     from {table}
-    where status in ('WAITING', 'FAILED') and not {waits_for_due_time}
+    where status in ('WAITING', 'FAILED') and ($ids is null or id = any($ids)) and not {waits_for_due_time}
     order by id
     limit $rows_max
 ),
 outboxd_newest as materialized (
     select {backlog_columns}
     from {table}
-    where status in ('WAITING', 'FAILED') and not {waits_for_due_time}
+    where status in ('WAITING', 'FAILED') and ($ids is null or id = any($ids)) and not {waits_for_due_time}
         and id > (select max(id) from outboxd_oldest having count(*) >= $rows_max)
     order by id desc
     limit $rows_max
@@ -131,15 +141,17 @@ outboxd_counted as (
         min(array[date_part('epoch', due_at)::bigint, id::bigint])
             filter (where is_first and is_waiting and isfinite(due_at)) as head,
         min(due_at) filter (where is_first and is_waiting) as head_due_at,
-        min(refused_at) as refused_at
+        min(refused_at) as refused_at,
+        null::timestamptz as first_available_at,
+        null::boolean as has_failed
     from outboxd_judged
     group by state, held
     union all
-    select state, false, count(*), null, null, null, min(refused_at)
+    select state, false, count(*), null, null, null, min(refused_at), min(available_at), bool_or(not is_waiting)
     from (
-        select {backlog_columns}
+        select {backlog_columns}, available_at
         from {table}
-        where status in ('WAITING', 'FAILED') and available_at > statement_timestamp()
+        where status in ('WAITING', 'FAILED') and ($ids is null or id = any($ids)) and available_at > statement_timestamp()
         order by id
     ) as later
     where state in ('backing_off', 'scheduled')
@@ -153,6 +165,9 @@ select
     head[2] as head,
     greatest({age head_due_at}, 0) as head_due_for,
     case when refused_at is not null then greatest({age refused_at}, 0) end as refused_age,
+    {time first_available_at} as next_due_at,
+    -{age first_available_at} as next_due_in,
+    has_failed,
     coalesce((select count(*) from outboxd_newest) >= $rows_max, false) as more
 from outboxd_counted
 
@@ -210,21 +225,6 @@ from (
 where id = (select id {head_of candidate.key})
 order by due_at, id
 limit 1
-
--- name: backoff_end
--- Returns when the next back-off ends, and whether any event in back-off is FAILED. `retry` can end the back-off of a
--- FAILED event, but not of a WAITING one. The result is one row, which has nulls if no event is in back-off.
--- Index: the partial index on the ids of unfinished rows. Locks: none.
-select {time first.until} as due_at, -{age first.until} as due_in, first.has_failed
-from (
-    select min(available_at) as until, bool_or(status = 'FAILED') as has_failed
-    from (
-        select available_at, status
-        from {table}
-        where status in ('WAITING', 'FAILED') and available_at is not null and {state} = 'backing_off'
-        order by id
-    ) as backing_off
-) as first
 
 -- name: has_due
 -- Returns a row if any event can be sent now, which means that it is due, and either has no ordering key or is its

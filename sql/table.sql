@@ -74,6 +74,15 @@ select
         end
         offset 0
     ) as has_expired_index,
+    attname = 'published_at' and exists (
+        select
+        from pg_index
+        where indrelid = attrelid and indisvalid and case when indkey[0] = attnum then
+            pg_get_expr(indpred, indrelid) like '((published_at IS NOT NULL) OR COALESCE(%status% = ''PUBLISHED''%, false))'
+        end
+        offset 0
+    ) as has_published_index,
+    attnotnull and checks.has_ours is true as has_only_known_statuses,
     -- This is null without the index of secret events, and otherwise says whether that index has ever had an entry.
     -- So a relay learns of secret events without a statement of its own.
     case when attname = 'headers' then (
@@ -126,8 +135,11 @@ cross join lateral (
 ) as base
 join lateral (select * from pg_type where oid = base.oid offset 0) as type on type.typtype <> 'd'
 cross join lateral (
-    select string_agg(pg_get_constraintdef(oid), ' ') as sql
-    from pg_constraint
+    -- The text of a constraint that is not valid, or that child tables do not inherit, has further words.
+    select string_agg(sql, ' ') as sql, bool_or(
+        replace(sql, '::text', '') = 'CHECK ((status = ANY (ARRAY[''WAITING'', ''FAILED'', ''PUBLISHED'', ''DEAD'', ''EXPIRED'', ''SKIPPED''])))'
+    ) as has_ours
+    from pg_constraint, pg_get_constraintdef(oid) as sql
     where attname = 'status' and conrelid = attrelid and contype = 'c' and attnum = any(conkey)
 ) as checks
 where attrelid = to_regclass($table) and attnum > 0 and not attisdropped

@@ -29,6 +29,7 @@ mod blocked;
 mod database;
 mod day;
 mod footprint;
+mod history;
 mod indexes;
 mod latency;
 mod order;
@@ -56,7 +57,7 @@ use world::World;
 type Measure = fn(&World) -> Vec<Table>;
 
 /// Name, heading and code. The manual links to the headings.
-const GROUPS: [(&str, &str, Measure); 22] = [
+const GROUPS: [(&str, &str, Measure); 23] = [
     ("versus", "Beside a hand-written loop", versus::measure),
     ("trips", "Round trips to the database", trips::measure),
     ("size", "Memory and size", size::measure),
@@ -69,6 +70,7 @@ const GROUPS: [(&str, &str, Measure); 22] = [
     ("alerts", "The command alerts", alerts::measure),
     ("writers", "Cost to writers", writers::measure),
     ("audit", "Audit and replay", audit::measure),
+    ("history", "Commands beside a long history", history::measure),
     ("order", "Ordering keys", order::measure),
     ("backlog", "New events beside a backlog", backlog::measure),
     ("blocked", "Finding events beside blocked keys", blocked::measure),

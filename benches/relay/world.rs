@@ -120,8 +120,8 @@ impl<'a> World<'a> {
             let sessions = "select count(*) from pg_stat_activity where datname = current_database()";
             wait_until("the other sessions end", SOON, || (self.number(sessions) == 1.0).then_some(()));
             self.number(
-                "select heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit
-             from pg_statio_user_tables where relname = 'event_outbox'",
+                "select sum(heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit)
+             from pg_statio_user_tables where relname in ('event_outbox', 'event_inbox')",
             )
         };
         let before = so_far();

@@ -1,17 +1,18 @@
-//! Infers from a consumer's handled events which events reach the consumer, and since when. This file does no I/O.
-//! Times are seconds since 1970 on the clock of the outbox's database.
+//! Infers from a consumer's handled events since when events reach the consumer. Unless an operator's flags say which
+//! events those are, it infers that too. This file does no I/O. Times are seconds since 1970 on the clock of the
+//! outbox's database.
 //!
 //! An event that is wrongly reported as missing would be replayed to a consumer that should not get it. So a doubtful
 //! event counts as "not known" or "other". If only a guess keeps it from counting as missing, it is also undecided.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use super::flags::Flags;
 use crate::message::Address;
-use crate::route::Pattern;
 
 /// Claims commit concurrently, so an event may be marked PUBLISHED up to this many seconds before an event that was
 /// sent earlier.
-const SETTLE_SECONDS: f64 = 60.0;
+pub(super) const SETTLE_SECONDS: f64 = 60.0;
 
 /// The inbox may have been purged without a record in `event_inbox_purged`. The audit assumes that such a purge keeps
 /// the rows of the last day.
@@ -31,7 +32,7 @@ pub(super) struct Publication {
     pub(super) destination: Address,
     /// Whether the event's type alone decides its exchange and routing key.
     pub(super) is_routed_by_type: bool,
-    /// Whether the event's row names its exchange.
+    /// Whether the event's row names another exchange than its route does.
     pub(super) has_own_exchange: bool,
     /// Whether the event's route names one queue, as `RouteTable::only_queue` judges it. The queue is then the
     /// routing key of `destination`.
@@ -41,6 +42,17 @@ pub(super) struct Publication {
     pub(super) due: f64,
     /// When the event was published. This is infinite if the row has no valid time or no event id.
     pub(super) published: f64,
+}
+
+/// Says whether a consumer should have got an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expected {
+    Yes,
+    No,
+    /// Only the bindings of the consumer's queue could tell.
+    Maybe,
+    /// The event went to a single queue, which is not the consumer's if another consumer has handled the event.
+    UnlessAnotherHasIt,
 }
 
 /// The event type and the destination under which the audit groups events.
@@ -63,22 +75,28 @@ struct First {
 /// operator's filters and from the consumer's inbox.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
-    types: Vec<Pattern>,
-    routing_keys: Vec<Pattern>,
+    consumer: String,
+    /// With flags, nothing is inferred from the types and destinations of the handled events.
+    pub(super) flags: Option<Flags>,
     /// The audit assumes that no unrecorded purge deleted inbox rows newer than this time. This is `None` if the
     /// operator has set the start with `--since`.
     kept_since: Option<f64>,
-    /// When the inbox's oldest row was written.
+    /// When the oldest of the inbox's rows that were read was written.
     pub(super) oldest: f64,
     /// Inbox rows from before this time were purged.
     pub(super) purged: Option<f64>,
     first: Option<First>,
     first_of: HashMap<Group, First>,
-    /// These queues are known to be the consumer's: that with its name, and those that the operator has named as
-    /// routing keys.
-    pub(super) own_queues: Vec<String>,
-    /// Each destination is here with and without its type, because a type may occur in a routing key by chance.
     destinations: HashSet<Address>,
+}
+
+impl Group {
+    /// The type is removed from the routing key, so that `eu.order.paid` and `eu.order.refunded` count as the same
+    /// destination.
+    fn of(Publication { event_type, destination, .. }: &Publication) -> Self {
+        let routing_key = destination.routing_key.replace(event_type, "\0");
+        Self { event_type: event_type.clone(), destination: Address { routing_key, ..destination.clone() } }
+    }
 }
 
 impl First {
@@ -102,11 +120,8 @@ impl First {
 }
 
 impl Evidence {
-    pub(super) fn new(types: &[Pattern], routing_keys: &[String], kept_since: Option<f64>) -> Self {
-        let pattern = |key: &String| Pattern::parse(&words(key).replace(&words("#"), "*")).ok();
-        let types = types.to_vec();
-        let routing_keys = routing_keys.iter().filter_map(pattern).collect();
-        Self { types, routing_keys, kept_since, oldest: f64::INFINITY, ..Self::default() }
+    pub(super) fn new(consumer: &str, flags: Option<Flags>, kept_since: Option<f64>) -> Self {
+        Self { consumer: consumer.into(), flags, kept_since, oldest: f64::INFINITY, ..Self::default() }
     }
 
     /// Records a handled event. Returns false once there are more than [`DESTINATIONS_MAX`] combinations of type and
@@ -115,26 +130,14 @@ impl Evidence {
         // `retry` can publish an event again after it was received, so the earlier of the two times is used.
         let new = First { id: event.id, published: event.published.min(received), received };
         self.first = Some(self.first.map_or(new, |first| first.earlier(new)));
-        let group = self.group_of(event);
-        if self.destinations.len() < 2 * DESTINATIONS_MAX {
-            self.destinations.extend([group.destination.clone(), event.destination.clone()]);
-        }
-        if self.is_selected(event) {
-            self.first_of.entry(group).and_modify(|first| *first = first.earlier(new)).or_insert(new);
+        if self.flags.is_none() {
+            self.destinations.insert(event.destination.clone());
+            self.first_of
+                .entry(Group::of(event))
+                .and_modify(|first| *first = first.earlier(new))
+                .or_insert(new);
         }
         self.first_of.len() <= DESTINATIONS_MAX
-    }
-
-    /// Returns the type and destination under which an event is grouped. The type is removed from the routing key, so
-    /// that `eu.order.paid` and `eu.order.refunded` count as the same destination.
-    fn group_of(&self, event: &Publication) -> Group {
-        let Publication { event_type, destination: Address { exchange, routing_key }, .. } = event;
-        let routing_key =
-            if self.routing_keys.is_empty() { routing_key.replace(event_type, "\0") } else { String::new() };
-        Group {
-            event_type: event_type.clone(),
-            destination: Address { exchange: exchange.clone(), routing_key },
-        }
     }
 
     /// Returns the event types that the consumer has handled, or `None` if none of its handled events is still in the
@@ -143,46 +146,27 @@ impl Evidence {
         self.first.is_some().then(|| self.first_of.keys().map(|group| group.event_type.clone()).collect())
     }
 
-    /// Returns whether any event that the consumer has handled is still in the outbox.
-    pub(super) fn has_handled_any(&self) -> bool {
-        self.first.is_some()
-    }
-
-    pub(super) fn is_selected(&self, event: &Publication) -> bool {
-        let fits =
-            |all: &[Pattern], text: &str| all.is_empty() || all.iter().any(|pattern| pattern.matches(text));
-        let routing_key = &event.destination.routing_key;
-        fits(&self.types, &event.event_type) && fits(&self.routing_keys, &words(routing_key))
-    }
-
-    /// Returns whether an event that matches the operator's filters is routed to this consumer. Types and routing keys
-    /// that the operator has named are trusted; the rest is inferred from the handled events.
-    pub(super) fn is_routed_here(&self, event: &Publication) -> bool {
-        let group = self.group_of(event);
-        let is_known =
-            self.destinations.contains(&group.destination) || self.destinations.contains(&event.destination);
-        match (self.types.is_empty(), self.routing_keys.is_empty()) {
-            (true, true) => self.first_of.contains_key(&group),
-            (true, false) => is_known,
-            (false, true) => event.is_routed_by_type || is_known,
-            (false, false) => true,
+    /// Says whether the consumer should have got an event that the audit has selected.
+    pub(super) fn expects(&self, event: &Publication) -> Expected {
+        if let Some(flags) = &self.flags {
+            return flags.expects(event);
         }
-    }
-
-    /// Returns whether the event's route names a queue that nothing shows to be the consumer's.
-    pub(super) fn is_for_another_queue(&self, event: &Publication) -> bool {
-        event.goes_to_one_queue
-            && !self.own_queues.contains(&event.destination.routing_key)
-            && !self.destinations.contains(&event.destination)
+        let is_for_another_queue = event.goes_to_one_queue
+            && event.destination.routing_key != self.consumer
+            && !self.destinations.contains(&event.destination);
+        if is_for_another_queue {
+            Expected::No
+        } else if self.first_of.contains_key(&Group::of(event)) {
+            Expected::Yes
+        } else {
+            Expected::Maybe
+        }
     }
 
     /// Returns whether an unhandled event would be missing if the consumer's queue was bound for it. The inbox cannot
     /// show that: a type or a routing key whose events were all lost looks like one that is meant for others.
     pub(super) fn is_missing_if_bound(&self, event: &Publication) -> bool {
-        // No filter selects an exchange that the row names. So an operator who has named the routing keys could do
-        // nothing more about the events of, say, another tenant's exchange.
-        let is_of_others = !self.routing_keys.is_empty() && event.has_own_exchange;
-        !is_of_others && self.follows_purge(event) && (self.kept_since.is_none() || self.follows_start(event))
+        self.follows_purge(event) && (self.kept_since.is_none() || self.follows_start(event))
     }
 
     /// Returns whether the event was published after the consumer's first event, or after its first inbox row.
@@ -205,18 +189,18 @@ impl Evidence {
     /// with it.
     pub(super) fn proves(&self, event: &Publication) -> bool {
         let follows_first = self.first.is_some_and(|first| first.precedes(event));
-        let own = self.first_of.get(&self.group_of(event));
+        let own = self.first_of.get(&Group::of(event));
         own.is_some_and(|own| own.precedes(event) || (follows_first && event.published == own.published))
     }
 
     fn was_bound(&self, event: &Publication) -> bool {
-        if !self.types.is_empty() || !self.routing_keys.is_empty() {
+        if self.flags.is_some() {
             return self.follows_start(event);
         }
         let follows_first = self.first.is_some_and(|first| first.precedes(event));
         // Suppose that the consumer missed a series of events, and retention has deleted all earlier ones from the
         // outbox. The first events that were handled after the gap then count as proof that the queue was bound.
-        let ends_gap = match (self.first, self.first_of.get(&self.group_of(event))) {
+        let ends_gap = match (self.first, self.first_of.get(&Group::of(event))) {
             (Some(first), Some(own)) => own.published <= first.published + SETTLE_SECONDS,
             _ => false,
         };
@@ -271,14 +255,10 @@ fn earliest_arrival(event: &Publication) -> f64 {
     event.created.max(event.published - SETTLE_SECONDS).min(event.published)
 }
 
-/// Wraps each word of a routing key in marker characters, so that the wildcard `#` matches only whole words.
-fn words(routing_key: &str) -> String {
-    format!("\u{2}{}\u{3}", routing_key.replace('.', "\u{3}\u{2}"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::audit::Audit;
 
     fn event(id: i64, created: f64, published: f64) -> Publication {
         Publication { id, created, due: created, published, ..Publication::default() }
@@ -286,7 +266,7 @@ mod tests {
 
     /// Returns evidence with one handled event: row 10, published at `published` and received at time 1000.
     fn evidence(published: f64, kept_since: f64) -> Evidence {
-        let mut evidence = Evidence { oldest: 1000.0, ..Evidence::new(&[], &[], Some(kept_since)) };
+        let mut evidence = Evidence { oldest: 1000.0, ..Evidence::new("billing", None, Some(kept_since)) };
         evidence.add(&event(10, 0.0, published), 1000.0);
         evidence
     }
@@ -346,16 +326,16 @@ mod tests {
         Publication { event_type: event_type.into(), ..event(id, published, published) }
     }
 
-    /// Returns evidence without a handled event. The arguments add the operator's filters `--type '*'` and
-    /// `--routing-key '#'`, which match every event.
-    fn filtered(by_type: bool, by_routing_key: bool) -> Evidence {
-        let types = Vec::from_iter(by_type.then(|| Pattern::parse("*").unwrap()));
-        let routing_keys = Vec::from_iter(by_routing_key.then(|| String::from("#")));
-        Evidence { oldest: 300.0, ..Evidence::new(&types, &routing_keys, Some(0.0)) }
+    /// Returns evidence without a handled event. The flag is `--routing-key '#'`, which matches every event.
+    fn filtered(has_flags: bool) -> Evidence {
+        let audit =
+            Audit { routing_keys: Vec::from_iter(has_flags.then(|| "#".into())), ..Audit::new("billing") };
+        Evidence { oldest: 300.0, ..Evidence::new("billing", Flags::of(&audit), Some(0.0)) }
     }
 
     #[test]
-    fn unfiltered_parts_of_a_route_are_inferred_from_the_handled_events() {
+    fn without_flags_only_the_handled_types_and_destinations_are_expected() {
+        use Expected::{Maybe, No, Yes};
         let sent_to = |exchange: &str, event_type| Publication {
             destination: Address { exchange: exchange.into(), routing_key: format!("eu.{event_type}") },
             ..typed(event_type, 1, 500.0)
@@ -364,21 +344,13 @@ mod tests {
             sent_to("shop", "paid"),
             sent_to("shop", "refunded"),
             sent_to("other", "paid"),
-            Publication { is_routed_by_type: true, ..sent_to("other", "made") },
+            Publication { goes_to_one_queue: true, ..sent_to("", "made") },
         ];
-        for (by_type, by_routing_key, expected) in [
-            (false, false, [true, false, false, false]),
-            (false, true, [true, true, false, false]),
-            (true, false, [true, true, false, true]),
-            (true, true, [true; 4]),
-        ] {
-            let mut evidence = filtered(by_type, by_routing_key);
-            assert_eq!(evidence.handled_types(), None);
-            assert!(evidence.add(&events[0], 500.0));
-            assert_eq!(evidence.handled_types(), Some(BTreeSet::from(["paid".into()])));
-            let routed = events.each_ref().map(|event| evidence.is_routed_here(event));
-            assert_eq!(routed, expected, "by type: {by_type}, by routing key: {by_routing_key}");
-        }
+        let mut evidence = filtered(false);
+        assert_eq!(evidence.handled_types(), None);
+        assert!(evidence.add(&events[0], 500.0));
+        assert_eq!(evidence.handled_types(), Some(BTreeSet::from(["paid".into()])));
+        assert_eq!(events.each_ref().map(|event| evidence.expects(event)), [Yes, Maybe, Maybe, No]);
     }
 
     #[test]
@@ -387,19 +359,14 @@ mod tests {
             evidence.add(&typed("a", 10, 500.0), 500.0);
             evidence
         };
-        let plain = || with_handled(filtered(false, false));
-        let by_key = || with_handled(filtered(false, true));
+        let plain = || with_handled(filtered(false));
         let at = |published| typed("b", 5, published);
-        let to_own_exchange = || Publication { has_own_exchange: true, ..at(600.0) };
         for (case, evidence, event, expected) in [
             ("before a purge", Evidence { purged: Some(700.0), ..plain() }, at(600.0), false),
             ("after the oldest inbox row", plain(), at(400.0), true),
             ("before the oldest inbox row", plain(), at(200.0), false),
             ("after the first handled event", Evidence { oldest: 700.0, ..plain() }, at(600.0), true),
             ("the operator has named the start", Evidence { kept_since: None, ..plain() }, at(200.0), true),
-            ("the row names the exchange", plain(), to_own_exchange(), true),
-            ("the operator has named the keys", by_key(), at(600.0), true),
-            ("both", by_key(), to_own_exchange(), false),
         ] {
             assert_eq!(evidence.is_missing_if_bound(&event), expected, "{case}");
         }
@@ -415,7 +382,7 @@ mod tests {
             }
             evidence
         };
-        let all = [filtered(false, false), filtered(true, false), filtered(false, true)].map(with_handled);
+        let all = [filtered(false), filtered(true)].map(with_handled);
         for (event, without_filter, with_filter) in [
             (typed("late", 21, 810.0), true, true),
             (typed("late", 19, 800.0), true, true),
@@ -431,18 +398,7 @@ mod tests {
             (typed("first", 5, 200.0), false, false),
         ] {
             let bound = all.each_ref().map(|evidence| evidence.was_bound(&event));
-            assert_eq!(bound, [without_filter, with_filter, with_filter], "{event:?}");
+            assert_eq!(bound, [without_filter, with_filter], "{event:?}");
         }
-    }
-
-    #[test]
-    fn a_hash_wildcard_in_a_routing_key_matches_only_whole_words() {
-        let event = Publication {
-            destination: Address { exchange: String::new(), routing_key: "eu.order.paid".into() },
-            ..Publication::default()
-        };
-        let fits = |pattern: &str| Evidence::new(&[], &[pattern.into()], None).is_selected(&event);
-        assert_eq!(["#", "eu.#", "#.paid.#", "eu.*", "*.order.*"].map(fits), [true; 5]);
-        assert_eq!(["", "eu", "e.#", "#.aid", "us.#"].map(fits), [false; 5]);
     }
 }

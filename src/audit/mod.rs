@@ -2,30 +2,28 @@
 //! `records.rs` asks the other way round, for one event and all consumers.
 
 mod evidence;
+mod flags;
 mod overtaken;
 mod reader;
 mod records;
+mod rows;
+mod survey;
 
-use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::collections::{BTreeSet, HashMap};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::config::{Database, Settings};
 use crate::error::{Error, Kind, Result};
-use crate::event::Event;
-use crate::message::Overrides;
 use crate::outbox::Outbox;
-use crate::outbox::operate::filter::{Filter, Reference};
-use crate::outbox::operate::list::text;
-use crate::outbox::operate::named::rows_of;
+use crate::outbox::operate::filter::Filter;
 use crate::outbox::operate::published::{self, Span, id_range};
-use crate::outbox::operate::query::{Fields, Query, read_rows};
-use crate::outbox::sql::{self, seconds, values};
+use crate::outbox::sql::seconds;
 use crate::outbox::table::row_security;
-use crate::route::{Pattern, RouteTable};
-use evidence::{DESTINATIONS_MAX, Evidence, KEPT_SECONDS, Publication};
+use evidence::{DESTINATIONS_MAX, Evidence, Expected, Publication};
 use overtaken::Gaps;
 use reader::{InboxReader, report_hidden};
+use rows::PublishedRow;
+use survey::survey;
 
 pub(crate) use overtaken::OvertakenKeys;
 pub(crate) use records::{Records, records};
@@ -38,11 +36,6 @@ const EXAMPLES: usize = 3;
 /// The caller is given at most this many missing events at a time.
 const MISSING_MAX: usize = 1_000;
 
-/// Within this range, a page of the inbox has as many rows as the audit can handle in about `PAGE_TIME`. Large pages
-/// save round trips, but could time out, because looking each row up in the outbox may take a read from the disk.
-const INBOX_PAGE_ROWS: RangeInclusive<f64> = 2_000.0..=10_000.0;
-const PAGE_TIME: Duration = Duration::from_secs(1);
-
 /// The end of the year 9999, in seconds since 1970.
 const TIME_MAX: f64 = 253_402_300_799.0;
 
@@ -53,12 +46,13 @@ const TIME_MAX: f64 = 253_402_300_799.0;
 pub struct Audit {
     /// The consumer's name, as it passes it to [`first_time`](crate::inbox::first_time).
     pub consumer: String,
-    /// Selects the events that the consumer should have received. If the filter names no event types, the audit uses
-    /// the types that the consumer has handled before. The filter's statuses are ignored.
+    /// Selects the events that the consumer should have received. If neither event types nor routing keys are named,
+    /// the audit infers them from all events that the consumer has handled. Otherwise `published_since` spares it the
+    /// older rows of both tables. The filter's statuses are ignored.
     pub filter: Filter,
-    /// The routing keys that the consumer should receive; `*` matches any text, and `#` any number of words. If this is
-    /// empty, the audit uses the routing keys of the events that the consumer has handled. An event's routing key comes
-    /// from the routes, so give [`Outbox::with`] the relay's settings.
+    /// The routing keys that the consumer should receive; `*` matches any text, and `#` any number of words. Without
+    /// them, an unhandled event is [undecided](Audited::undecided) if its type does not decide where it goes. An
+    /// event's routing key comes from the routes, so give [`Outbox::with`] the relay's settings.
     pub routing_keys: Vec<String>,
     /// The inbox's database, if it is not the outbox's. Its `table` is ignored.
     pub(crate) inbox: Option<Database>,
@@ -76,8 +70,7 @@ pub struct Audit {
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Audited {
-    /// The event types that were audited: the filter's patterns, or else the types that the consumer has handled
-    /// before.
+    /// The event types that were audited: the filter's patterns, or else the types that the consumer has handled.
     pub types: Vec<String>,
     /// The number of events that are in the inbox.
     pub handled: u64,
@@ -91,8 +84,7 @@ pub struct Audited {
     /// [`known_since`](Self::known_since) or than the first handled event of its type and destination. Events whose id
     /// or time cannot be read count here too, and so do those whose inbox row is over a day older than they are.
     pub not_known: u64,
-    /// The number of events that were not checked, because the consumer has handled no event of their type and
-    /// destination.
+    /// The number of events that were not checked, because nothing shows that they were meant for this consumer.
     pub other: u64,
     /// The number of events in `other` and `not_known` that are missing if the consumer's queue was bound for them.
     pub(crate) maybe_expected: u64,
@@ -104,7 +96,7 @@ pub struct Audited {
     pub(crate) reused: u64,
     pub(crate) first_reused: Option<i64>,
     /// The number of missing events with no earlier handled event of their type and destination. The consumer's queue
-    /// may not have been bound yet when they were published.
+    /// may not have been bound yet when they were published. Only an audit that infers the types counts these.
     pub(crate) unproven: u64,
     /// The number of missing events that may have been handled, if a purge has deleted their inbox rows. They are older
     /// than the inbox's oldest row, or were written before the inbox's cutoff and were due after it.
@@ -119,7 +111,8 @@ pub struct Audited {
     pub overtaken: u64,
     /// Up to 1,000 of those keys.
     pub overtaken_keys: BTreeSet<String>,
-    /// The time from which the inbox shows whether an event was handled, by the clock of the outbox's database.
+    /// The time from which the inbox shows whether an event was handled, by the clock of the outbox's database. If the
+    /// audit has not needed the whole inbox, that may reach further back.
     pub known_since: Option<SystemTime>,
     /// The outbox's lowest row id. Nothing is known about events that were purged from it.
     pub first_row: Option<i64>,
@@ -186,9 +179,9 @@ impl Audited {
     }
 
     /// Returns the number of events in `other` and `not_known` that may be missing. The inbox reaches back to them, but
-    /// their type or routing key was new to the consumer, or they cannot be read, or they have the id of an earlier
-    /// event, or they are [`maybe_missing`](Self::maybe_missing). An audit that names the types and the routing keys
-    /// needs no guess.
+    /// only the queue's bindings could tell whether they were meant for it, or they cannot be read, or they have the id
+    /// of an earlier event, or they are [`maybe_missing`](Self::maybe_missing). An audit that names the types and the
+    /// routing keys needs no guess.
     pub fn undecided(&self) -> u64 {
         self.maybe_expected + self.maybe_missing + self.unreadable + self.reused
     }
@@ -219,6 +212,15 @@ impl Audited {
         }
     }
 
+    /// Adds the type of a handled event to `types`, which stay sorted.
+    fn add_type(&mut self, event_type: &String) {
+        if let (Err(index), true) =
+            (self.types.binary_search(event_type), self.types.len() < DESTINATIONS_MAX)
+        {
+            self.types.insert(index, event_type.clone());
+        }
+    }
+
     /// Counts an event that is left out as undecided, if only a guess about the queue's bindings has left it out.
     fn count_if_guessed(&mut self, event: &Publication, evidence: &Evidence, grace_began: f64) {
         if event.published > grace_began || !evidence.is_missing_if_bound(event) {
@@ -235,17 +237,21 @@ impl Audited {
         }
     }
 
-    /// Adds an event that is not in the inbox to the counts, and returns whether it counts as missing.
-    fn count_unhandled(&mut self, event: &Publication, evidence: &Evidence, grace_began: f64) -> bool {
+    /// Adds an event that is not in the inbox to the counts, and returns whether it counts as missing. `by_another` is
+    /// the time at which another consumer has handled the event's id, if that was asked.
+    fn count_unhandled(
+        &mut self,
+        event: &Publication,
+        by_another: Option<f64>,
+        evidence: &Evidence,
+        grace_began: f64,
+    ) -> bool {
+        let expected = evidence.expects(event);
         if !event.published.is_finite() {
             self.count_unreadable(event.id);
-        } else if evidence.is_for_another_queue(event) {
+        } else if expected == Expected::No || by_another.is_some_and(|received| !event.reuses_id(received)) {
             self.other += 1;
-            // Without a handled event in the outbox, the queue may well be this consumer's, so the audit must not pass.
-            if !evidence.has_handled_any() {
-                self.count_if_guessed(event, evidence, grace_began);
-            }
-        } else if !evidence.is_routed_here(event) {
+        } else if expected != Expected::Yes {
             self.other += 1;
             self.count_if_guessed(event, evidence, grace_began);
         } else if !evidence.covers(event) {
@@ -261,7 +267,7 @@ impl Audited {
             self.missing += 1;
             self.maybe_purged +=
                 u64::from(evidence.may_predate_inbox(event) || evidence.predates_purge(event));
-            self.unproven += u64::from(!evidence.proves(event));
+            self.unproven += u64::from(evidence.flags.is_none() && !evidence.proves(event));
             return true;
         }
         false
@@ -278,9 +284,9 @@ impl Outbox {
     ///
     /// # Errors
     /// Fails if a database cannot be reached, rejects a query, or lacks its table. The error is `Kind::Configuration`
-    /// if the inbox has no row of the consumer, if no event types are given and the outbox has none of the consumer's
-    /// handled events, or if `retention` is zero in this outbox's settings. It is `Kind::Denied` if row security hides
-    /// all rows.
+    /// if the inbox has no row of the consumer, if neither types nor routing keys are given and the outbox has none of
+    /// the consumer's handled events, or if `retention` is zero in this outbox's settings. It is `Kind::Denied` if row
+    /// security hides all rows.
     pub fn audit(
         &mut self,
         audit: &Audit,
@@ -313,7 +319,7 @@ fn run(
         first_row: range.as_ref().map(|range| *range.start()),
         ..Audited::default()
     };
-    if audited.types.is_empty() {
+    if evidence.flags.is_none() {
         let Some(types) = evidence.handled_types() else {
             return Err(audit.refusal(&format!("no event that is still in {}", outbox.table()), "--type"));
         };
@@ -325,35 +331,32 @@ fn run(
     let mut cursor = published::walk(outbox, &audit.filter, span)?;
     let mut gaps = Gaps::default();
     loop {
-        let page = outbox.together(|outbox| match cursor.next(outbox)? {
-            Some(ids) => {
-                publications(outbox, &ids, &audit.filter.event_types, |row| audited.count_unreadable(row))
-                    .map(Some)
-            }
-            None => Ok(None),
-        });
-        let Some(mut rows) = page? else {
+        let types = &audit.filter.event_types;
+        let page = rows::next_page(outbox, &mut cursor, types, |row| audited.count_unreadable(row))?;
+        let Some(mut rows) = page else {
             audited.next_after = None;
             break;
         };
-        rows.retain(|row| evidence.is_selected(&row.publication));
-        let event_ids = rows.iter().map(|row| row.event.event_id.clone()).collect();
-        let handled = inbox.together(|inbox| {
-            let handled = inbox.handled(event_ids)?;
-            if handled.len() < rows.len() {
-                // The inbox may have been purged since the last page, which would make handled events look missing.
-                evidence.purged = inbox.purged()?;
-                audited.known_since = time(evidence.since());
-            }
-            Ok(handled)
-        })?;
+        rows.retain(|row| evidence.flags.as_ref().is_none_or(|flags| flags.selects(&row.publication)));
+        let Handled { by_consumer, by_another } =
+            inbox.together(|inbox| look_up(inbox, &rows, &mut evidence))?;
+        audited.known_since = time(evidence.since());
 
         let mut missing = Vec::new();
         let mut limited_at = None;
         for PublishedRow { event, publication } in rows {
-            if let Some(received) = handled.get(&event.event_id) {
+            let by_another = by_another.get(&event.event_id).copied();
+            if let Some(received) = by_consumer.get(&event.event_id) {
                 audited.count_in_inbox(&publication, *received);
-            } else if audited.count_unhandled(&publication, &evidence, began - seconds(audit.grace)) {
+                if types.is_empty() {
+                    audited.add_type(&event.event_type);
+                }
+            } else if audited.count_unhandled(
+                &publication,
+                by_another,
+                &evidence,
+                began - seconds(audit.grace),
+            ) {
                 audited.expired += u64::from(event.expired);
                 gaps.add(&event);
                 missing.push(event);
@@ -379,137 +382,56 @@ fn run(
         }
     }
 
-    // The inbox is read again, because the later event of a key may be one that the filter or the limit leaves out.
-    if !gaps.is_empty() {
-        each_handled(outbox, &mut inbox, |row, received| {
-            if !row.publication.reuses_id(received) {
-                gaps.compare(row.event, &mut audited);
-            }
-            Ok(())
-        })?;
-    }
+    count_overtaken(outbox, &mut inbox, gaps, &mut audited)?;
     Ok(audited)
 }
 
-/// Learns from the handled events which events the consumer receives, and since when.
-fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64) -> Result<Evidence> {
-    let kept_since = audit.filter.published_since.is_none().then_some(now - KEPT_SECONDS);
-    let mut evidence = Evidence::new(&audit.filter.event_types, &audit.routing_keys, kept_since);
-    evidence.own_queues = [std::slice::from_ref(&audit.consumer), &audit.routing_keys].concat();
-    evidence.purged = inbox.purged()?;
-    evidence.oldest = each_handled(outbox, inbox, |row, received| {
-        if evidence.add(&row.publication, received) {
-            return Ok(());
-        }
-        let many = format!(
-            "over {DESTINATIONS_MAX} combinations of type and routing key, too many to audit at once"
-        );
-        Err(audit.refusal(&many, "--type and --routing-key"))
-    })?;
-    Ok(evidence)
+/// The times at which the events of a page were handled, by event id.
+struct Handled {
+    by_consumer: HashMap<String, f64>,
+    /// Other consumers are asked only about the events that went to a single queue, which may have been theirs.
+    by_another: HashMap<String, f64>,
 }
 
-/// Reads all of the consumer's inbox rows, and calls `visit` for each event that is still in the outbox, with the time
-/// at which it was handled. Returns the time of the oldest inbox row.
-fn each_handled(
+fn look_up(inbox: &mut InboxReader, rows: &[PublishedRow], evidence: &mut Evidence) -> Result<Handled> {
+    let by_consumer = inbox.handled(rows.iter().map(|row| row.event.event_id.clone()).collect())?;
+    let mut of_one_queue = Vec::new();
+    for PublishedRow { event, publication } in rows {
+        if !by_consumer.contains_key(&event.event_id)
+            && evidence.expects(publication) == Expected::UnlessAnotherHasIt
+        {
+            of_one_queue.push(event.event_id.clone());
+        }
+    }
+    let by_another = inbox.handled_by_any(of_one_queue)?;
+    if by_consumer.len() < rows.len() {
+        // The inbox may have been purged since the last page, which would make handled events look missing.
+        evidence.purged = inbox.purged()?;
+    }
+    Ok(Handled { by_consumer, by_another })
+}
+
+/// Reads the table again from the first missing event with a key, because a later event of that key may be one that the
+/// filter or the limit leaves out. That includes `published_since`, if the missing event was retried.
+fn count_overtaken(
     outbox: &mut Outbox,
     inbox: &mut InboxReader,
-    mut visit: impl FnMut(PublishedRow, f64) -> Result<()>,
-) -> Result<f64> {
-    let (rows_min, rows_max) = INBOX_PAGE_ROWS.into_inner();
-    let mut page_rows = rows_min;
-    let mut oldest = f64::INFINITY;
-    loop {
-        let began = Instant::now();
-        let page = inbox.next_page(page_rows as i64)?;
-        if page.is_empty() {
-            return Ok(oldest);
-        }
-        oldest = page.values().copied().fold(oldest, f64::min);
-
-        let references: Vec<_> = page.keys().cloned().map(Reference::Event).collect();
-        let rows = outbox.together(|outbox| {
-            let ids = rows_of(outbox, &references)?.concat();
-            publications(outbox, &ids, &[], drop)
-        });
-        for row in rows? {
-            if let Some(received) = page.get(&row.event.event_id) {
-                visit(row, *received)?;
+    mut gaps: Gaps,
+    audited: &mut Audited,
+) -> Result<()> {
+    let Some(first) = gaps.lowest_id() else { return Ok(()) };
+    let mut cursor = published::walk_keyed(outbox, first)?;
+    while !gaps.is_empty() {
+        let Some(mut rows) = rows::next_page(outbox, &mut cursor, &[], drop)? else { break };
+        rows.retain(|row| gaps.has_one_before(&row.event));
+        let handled = inbox.handled(rows.iter().map(|row| row.event.event_id.clone()).collect())?;
+        for PublishedRow { event, publication } in rows {
+            if handled.get(&event.event_id).is_some_and(|received| !publication.reuses_id(*received)) {
+                gaps.compare(event, audited);
             }
         }
-        page_rows = (page_rows * PAGE_TIME.div_duration_f64(began.elapsed())).clamp(rows_min, rows_max);
     }
-}
-
-struct PublishedRow {
-    /// The event as the audit lists it if the consumer has missed it.
-    event: Missing,
-    publication: Publication,
-}
-
-/// Reads the outbox rows with these ids, for an audit of these `types`. A row with a damaged value is left out, and its
-/// id is given to `unreadable`.
-fn publications(
-    outbox: &mut Outbox,
-    ids: &[i64],
-    types: &[Pattern],
-    mut unreadable: impl FnMut(i64),
-) -> Result<Vec<PublishedRow>> {
-    let config = outbox.config.clone();
-    let query = |ids| Query::new(WHAT, sql::audit::ROWS, values![ids]);
-    let count = |_: &mut Outbox, row, _| {
-        unreadable(row);
-        Ok(None)
-    };
-    read_rows(outbox, ids, query, |row| read(row, &config.routing, types), count)
-}
-
-fn read(row: &Fields, routing: &RouteTable, types: &[Pattern]) -> Result<PublishedRow> {
-    let id = row.get("id")?;
-    let published: Option<f64> = row.get("published")?;
-    let event_id = row.get::<Option<Vec<u8>>>("event_id")?.and_then(|bytes| String::from_utf8(bytes).ok());
-    let missing = Missing {
-        id,
-        event_id: event_id.unwrap_or_default(),
-        event_type: text(row, "event_type", 256, &[])?.unwrap_or_default(),
-        ordering_key: text(row, "ordering_key", 1024, &[])?,
-        published_at: published.and_then(time),
-        expired: row.get("expired")?,
-    };
-
-    let exchange = text(row, "exchange", 256, &[])?;
-    let routing_key = text(row, "routing_key", 256, &[])?;
-    let event_type = missing.event_type.clone();
-    let ordering_key = missing.ordering_key.clone();
-    // All events get the same dummy event id here. A routing key may contain the event id, but no queue is bound to a
-    // single id, so such keys must compare as equal.
-    let event = Event { exchange, routing_key, ordering_key, ..Event::new(id, "0".repeat(26), &event_type) };
-    let route = routing.route(&event_type);
-    let destination = route.address(&event).unwrap_or_default();
-    let overrides = route.overrides(&event);
-    let goes_to_one_queue = routing.only_queue(&event, types).is_some();
-    let has_own_exchange = overrides.exchange.is_some();
-    let is_routed_by_type = overrides == Overrides::NONE
-        && (event.ordering_key.is_none() || !route.routing_key.uses("ordering_key"));
-
-    let published = match published {
-        Some(published) if published.is_finite() && !missing.event_id.is_empty() => published,
-        _ => f64::INFINITY,
-    };
-    let created = row.get::<Option<f64>>("created")?.unwrap_or(published);
-    let due = row.get::<Option<f64>>("due")?.unwrap_or(created).max(created);
-    let publication = Publication {
-        id,
-        event_type,
-        destination,
-        is_routed_by_type,
-        has_own_exchange,
-        goes_to_one_queue,
-        created,
-        due,
-        published,
-    };
-    Ok(PublishedRow { event: missing, publication })
+    Ok(())
 }
 
 fn time(epoch: f64) -> Option<SystemTime> {

@@ -57,14 +57,24 @@ impl Gaps {
         self.first_missing.is_empty()
     }
 
+    pub(super) fn lowest_id(&self) -> Option<i64> {
+        self.first_missing.values().min().copied()
+    }
+
+    /// Returns whether an earlier event of this event's key is missing, and the key has not been counted yet.
+    pub(super) fn has_one_before(&self, event: &Missing) -> bool {
+        let missing =
+            event.ordering_key.as_ref().and_then(|key| self.first_missing.get(&self.hasher.hash_one(key)));
+        missing.is_some_and(|missing| *missing < event.id)
+    }
+
     /// Counts the key of a `handled` event in `audited`, once, if that event follows a missing one.
     pub(super) fn compare(&mut self, handled: Missing, audited: &mut Audited) {
-        let Some(key) = handled.ordering_key else { return };
-        let hash = self.hasher.hash_one(&key);
-        if self.first_missing.get(&hash).is_none_or(|missing| *missing > handled.id) {
+        if !self.has_one_before(&handled) {
             return;
         }
-        self.first_missing.remove(&hash);
+        let Some(key) = handled.ordering_key else { return };
+        self.first_missing.remove(&self.hasher.hash_one(&key));
         audited.overtaken += 1;
         if audited.overtaken_keys.len() < NAMED_MAX {
             audited.overtaken_keys.insert(key);

@@ -17,13 +17,16 @@ use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::operate::query::Fields;
-use crate::outbox::sql::{self, ClientExt, values};
+use crate::outbox::sql::{self, ClientExt, Statement, values};
 use crate::outbox::table::row_security;
 use crate::shell;
 
 const WHAT: &str = "reading event_inbox";
 
 const GRANT: &str = "the role needs these privileges: grant select on event_inbox, event_inbox_purged";
+
+/// The search for another consumer that has handled an event covers this many consumers.
+const CONSUMERS_MAX: i32 = 100;
 
 pub(super) struct InboxReader<'a> {
     session: DatabaseSession,
@@ -70,7 +73,7 @@ impl<'a> InboxReader<'a> {
     }
 
     /// Returns the next page of event ids from the inbox, each with the time when it was handled. Fails if the consumer
-    /// has no row at all. After an empty page, the next call begins anew.
+    /// has no row at all.
     pub(super) fn next_page(&mut self, page_rows: i64) -> Result<HashMap<String, f64>> {
         let consumer = self.audit.consumer.clone();
         let after = self.after.clone();
@@ -87,7 +90,6 @@ impl<'a> InboxReader<'a> {
             return Err(Error::new(Kind::Configuration, what).with_remedy(remedy));
         }
 
-        self.after.clear();
         let mut page = HashMap::new();
         for row in rows.into_iter().map(Fields) {
             self.after = row.get("event_id")?;
@@ -99,8 +101,21 @@ impl<'a> InboxReader<'a> {
 
     /// Returns the ids among `event_ids` that are in the consumer's inbox, each with the time when it was handled.
     pub(super) fn handled(&mut self, event_ids: Vec<String>) -> Result<HashMap<String, f64>> {
-        let parameters = values![consumer = self.audit.consumer.clone(), event_ids];
-        let row = Fields(self.in_transaction(|client| client.row(sql::inbox::HANDLED, parameters))?);
+        self.times(sql::inbox::HANDLED, event_ids)
+    }
+
+    /// Works like [`handled`](Self::handled), for the rows of any consumer.
+    pub(super) fn handled_by_any(&mut self, event_ids: Vec<String>) -> Result<HashMap<String, f64>> {
+        self.times(sql::inbox::HANDLED_BY_ANY, event_ids)
+    }
+
+    fn times(&mut self, statement: Statement, event_ids: Vec<String>) -> Result<HashMap<String, f64>> {
+        if event_ids.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let consumers = values![consumer = self.audit.consumer.clone(), consumers_max = CONSUMERS_MAX];
+        let parameters = values![event_ids].or(&consumers);
+        let row = Fields(self.in_transaction(|client| client.row(statement, parameters))?);
         let ids: Vec<String> = row.get("ids")?;
         let times: Vec<f64> = row.get("times")?;
         Ok(ids.into_iter().zip(times.iter().map(|time| time + self.skew)).collect())

@@ -196,7 +196,7 @@ fn status() -> Command {
     settings(Command::new("status"), &names)
         .about("Show the backlog, the relays, the consumers' queues and both servers")
         .arg(switch("json", "print JSON"))
-        .arg(switch("no-history", "do not count the finished events, which reads the whole table"))
+        .arg(switch("no-history", "do not count the finished events, which is slow with --json"))
         .after_help(examples("outboxd status", "outboxd status --json --config /etc/outboxd/outboxd.toml"))
 }
 

@@ -91,7 +91,7 @@ fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
             let min_age = config.min_age;
             let mut outbox = Outbox::with(&config);
             let Ok(backlog) = sample_backlog(&mut outbox) else { return };
-            let backoff = events::backoff_note(&mut outbox, &backlog).to_string();
+            let backoff = events::backoff_note(&backlog, outbox.table()).to_string();
             log::info!(
                 min_age:% = humantime::format_duration(min_age),
                 now = once::nothing_due(&backlog, min_age, &backoff).as_str();

@@ -12,7 +12,7 @@ use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::outbox::inspect::Peers;
 use crate::outbox::operate::alert_facts::History;
-use crate::outbox::operate::backlog::{backoff_end, has_finished_before, sample_backlog};
+use crate::outbox::operate::backlog::{has_finished_before, sample_backlog};
 use crate::outbox::operate::erase;
 use crate::outbox::operate::refusals::Refusals;
 use crate::outbox::{Backlog, BlockedKeys, Outbox};
@@ -82,7 +82,7 @@ fn of_backlog(
         findings.extend(refused(&backlog, table));
     }
     if let Some(finding) = findings.iter_mut().find(|finding| finding.item == alerts::REFUSED) {
-        if let Ok(Some(end)) = backoff_end(outbox, &backlog) {
+        if let Some(end) = &backlog.backoff_end {
             finding.text += &format!("; the next is due {}", end.first);
         }
     }
@@ -154,15 +154,14 @@ pub(crate) fn full_queue(refusals: &Refusals, amqp_url: &Secret) -> Option<Findi
 }
 
 /// Returns the text to append to a count of events that back off: when the next one is due, and the command that ends
-/// the wait. The text is empty if no event backs off. It is also empty if the query fails, because the note is
-/// optional.
-pub(crate) fn backoff_note(outbox: &mut Outbox, backlog: &Backlog) -> Remedy {
-    let Ok(Some(end)) = backoff_end(outbox, backlog) else { return Remedy::default() };
+/// the wait. The text is empty if no event backs off.
+pub(crate) fn backoff_note(backlog: &Backlog, table: &TableName) -> Remedy {
+    let Some(end) = &backlog.backoff_end else { return Remedy::default() };
     let next = format!(", the next is due {}", end.first);
     if !end.has_failed {
         return next.into();
     }
-    Remedy::step(format!("{next}: to retry now, run"), shell::outboxd(RETRY_FAILED, outbox.table()))
+    Remedy::step(format!("{next}: to retry now, run"), shell::outboxd(RETRY_FAILED, table))
 }
 
 /// Returns a warning if events have been due for several polls, which suggests that no relay is running. Call it only

@@ -260,7 +260,12 @@ fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Findin
             "run check again when fewer events wait",
         ));
     } else if findings.is_empty() {
-        findings.push(Finding::ok("rows", "all unfinished and dead events can be read"));
+        let text = if found.lacks_scheduled {
+            "all due, failed and dead events can be read, and so can the oldest scheduled ones"
+        } else {
+            "all unfinished and dead events can be read"
+        };
+        findings.push(Finding::ok("rows", text));
     }
     Ok(findings)
 }

@@ -9,7 +9,6 @@ use super::figures::Figures;
 use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
 use crate::clock::Throttle;
-use crate::outbox::operate::backlog::backoff_end;
 use crate::outbox::operate::refusals::refusals;
 use crate::outbox::{Backlog, Filter, List, Outbox, Status, Unfinished};
 use crate::relay::Stop;
@@ -115,7 +114,7 @@ impl TableReader {
                 let cause = dead_cause(outbox, dead);
                 // The groups of failed events only explain the counts, so the page omits them if they cannot be read.
                 let groups = if failed + dead > 0 { refusals(outbox).ok() } else { None };
-                let backoff_end = figures.backlog.as_ref().and_then(|backlog| next_retry(outbox, backlog));
+                let backoff_end = figures.backlog.as_ref().and_then(next_retry);
 
                 let mut numbers = self.shared.lock();
                 numbers.dead_cause = cause;
@@ -132,9 +131,8 @@ impl TableReader {
 }
 
 /// Returns the time at which the earliest back-off ends.
-fn next_retry(outbox: &mut Outbox, backlog: &Backlog) -> Option<SystemTime> {
-    let end = backoff_end(outbox, backlog).ok().flatten()?;
-    SystemTime::now().checked_add(end.first.left?)
+fn next_retry(backlog: &Backlog) -> Option<SystemTime> {
+    SystemTime::now().checked_add(backlog.backoff_end.as_ref()?.first.left?)
 }
 
 /// Returns a sentence on why the newest DEAD events died. The cause is read from the table, because the events may have

@@ -14,7 +14,7 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
 use crate::monitoring::Figures;
-use crate::outbox::operate::backlog::{are_many_scheduled, sample_backlog};
+use crate::outbox::operate::backlog::{are_many_scheduled, sample_backlog, sample_backlog_beside_few};
 use crate::outbox::operate::may_hide_rows;
 use crate::outbox::{Backlog, Outbox};
 use crate::relay::{Happening, Relay, Stop, Tick, Trouble};
@@ -181,24 +181,26 @@ fn has_more(relay: &mut Relay) -> bool {
 
 /// Counts the waiting events after a run in which none was due, records the counts and returns them.
 ///
-/// Counting reads every scheduled event. If there are many, the count is skipped and the result is `None`, unless
-/// `--json` or the metrics file needs the numbers.
+/// Counting reads an index entry for every scheduled event. If there are many, the count is skipped and the result is
+/// `None`, unless `--json` or the metrics file needs the numbers.
 fn read_backlog(
     outbox: &mut Outbox,
     options: &Once,
     wants_figures: bool,
     run: &Mutex<RunSummary>,
 ) -> Option<Result<Backlog>> {
-    if !options.json && !wants_figures && are_many_scheduled(outbox) == Ok(true) {
+    let backlog = if options.json || wants_figures {
+        sample_backlog(outbox)
+    } else if are_many_scheduled(outbox) == Ok(true) {
         lock(run).is_uncounted = true;
         return None;
-    }
-
-    let backlog = sample_backlog(outbox);
+    } else {
+        sample_backlog_beside_few(outbox)
+    };
     lock(run).backlog = Some(backlog.clone());
     if !options.json {
         if let Ok(backlog) = &backlog {
-            let note = events::backoff_note(outbox, backlog);
+            let note = events::backoff_note(backlog, outbox.table());
             lock(run).backoff_note = note.to_string();
         }
     }

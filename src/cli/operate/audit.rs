@@ -153,7 +153,7 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
     {
         print::warning(format_args!("no event matches all flags; {}", no_match::EXACT_KEY));
     }
-    explain_undecided(&audited);
+    explain_undecided(audit, &audited);
     Ok(audited)
 }
 
@@ -179,7 +179,7 @@ fn warn(audit: &Audit, audited: &Audited) {
         ));
     }
     if other > 0 {
-        left_out.push(format!("{other} of a type or destination that the consumer has never handled"));
+        left_out.push(format!("{other} of a type or destination that may not be meant for this consumer"));
     }
     if !left_out.is_empty() {
         let total = events(on_their_way + not_known + other);
@@ -223,17 +223,27 @@ fn warn_of_overtaken_keys(audited: &Audited) {
 }
 
 /// Prints why some events may be missing although they are not listed, and how to get a decision about them.
-fn explain_undecided(audited: &Audited) {
+fn explain_undecided(audit: &Audit, audited: &Audited) {
     if audited.maybe_expected > 0 {
         let count = events(audited.maybe_expected);
         let examples = audited.maybe_expected_examples.iter().cloned().collect::<Vec<_>>().join(", ");
-        print::error(format_args!(
-            "{count} may be missing, such as {examples}: the consumer had handled no event of their type and \
-             destination before, so only its queue's bindings can tell; name its types with --type, and if \
-             the routing key varies within a type, its binding keys with --routing-key; if the queue \
-             is bound to only some of a type's exchanges, give --routing-key without --type; if their route \
-             names the consumer's queue, give their exact type"
-        ));
+        let why = match (audit.filter.event_types.is_empty(), audit.routing_keys.is_empty()) {
+            (true, true) => {
+                "the consumer had handled no event of their type and destination before, so only its queue's \
+                 bindings can tell; name its types with --type"
+            }
+            (false, true) => {
+                "their type does not show whether they reach the consumer's queues; add --routing-key for each \
+                 binding key of those queues, and for the name of each queue that gets events directly; or, if a \
+                 route sends a type straight to one of those queues, add --type with exactly that type"
+            }
+            (_, false) => {
+                "their route names a queue, or their row an exchange, that may not be the consumer's; if it is, \
+                 give --routing-key the queue's exact name, or add --type for such an exchange; otherwise name \
+                 only the consumer's types with --type"
+            }
+        };
+        print::error(format_args!("{count} may be missing, such as {examples}: {why}"));
     }
     if audited.maybe_missing > 0 {
         let count = events(audited.maybe_missing);

@@ -12,8 +12,9 @@ use crate::cli::flags::{duration_in, settings, switch, valued};
 use crate::cli::print;
 use crate::error::{Error, Kind};
 use crate::event::{Reason, last_error};
+use crate::outbox::operate::list::has_match;
 use crate::outbox::operate::{listed, named};
-use crate::outbox::{Filter, List, Outbox, Reference, Status, When};
+use crate::outbox::{Filter, Outbox, Reference, Status, When};
 use crate::route::{Pattern, has_foreign_wildcard};
 
 /// Adds the flags for the database settings, and for the settings named in `extra`.
@@ -173,26 +174,47 @@ pub(super) fn refuse_times(filter: &Filter) -> crate::error::Result<()> {
     refuse_if(is_reversed, "--since is later than --until, so no event can match: swap them")
 }
 
+/// A command with `--since` looks for its types among this many of the newest rows, and then only in its period.
+const TYPE_SEARCH_ROWS: u64 = 100_000;
+
 /// Warns about each `--type` pattern that matches no event in the table, because a mistyped pattern would look like a
-/// clean result. The search ignores the other flags, because a time range without events is normal.
+/// clean result. The search goes beyond the other flags, because a time range without events is normal.
 ///
 /// A quiet type looks the same as a mistyped one. But a pattern with another product's wildcard would never
 /// match, so it is refused.
 pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> crate::error::Result<()> {
     for pattern in &filter.event_types {
-        let filter = Filter { event_types: vec![pattern.clone()], ..Filter::default() };
-        let listing = outbox.list(&List { filter, limit: 1, newest: true, after: None })?;
-        if listing.events.is_empty() {
-            let text = pattern.to_string();
-            let no_match = format!("--type {text:?} matches no event in {}", outbox.table());
-            refuse_if(
-                has_foreign_wildcard(&text),
-                &format!("{no_match}; the only wildcard in --type is *, which also matches dots"),
-            )?;
-            print::warning(no_match);
-        }
+        let text = pattern.to_string();
+        let is_foreign = has_foreign_wildcard(&text);
+        let Some(place) = outbox.together(|outbox| place_without(outbox, pattern, filter, is_foreign))?
+        else {
+            continue;
+        };
+        let no_match = format!("--type {text:?} matches no event in {place}");
+        refuse_if(
+            is_foreign,
+            &format!("{no_match}; the only wildcard in --type is *, which also matches dots"),
+        )?;
+        print::warning(no_match);
     }
     Ok(())
+}
+
+/// Names the rows that were searched in vain for an event of this type. Returns `None` if one was found.
+fn place_without(
+    outbox: &mut Outbox,
+    pattern: &Pattern,
+    filter: &Filter,
+    searches_all: bool,
+) -> crate::error::Result<Option<String>> {
+    let of_type = Filter { event_types: vec![pattern.clone()], ..Filter::default() };
+    let rows_max = if searches_all || filter.published_since.is_none() { u64::MAX } else { TYPE_SEARCH_ROWS };
+    if let Some(is_found) = has_match(outbox, of_type.clone(), rows_max)? {
+        return Ok((!is_found).then(|| outbox.table().to_string()));
+    }
+    let in_period = Filter { published_since: filter.published_since, ..of_type };
+    let is_found = has_match(outbox, in_period, u64::MAX)? == Some(true);
+    Ok((!is_found).then(|| format!("that period, or in the newest {rows_max} rows of {}", outbox.table())))
 }
 
 /// Returns the value of `--limit`, if it was given.

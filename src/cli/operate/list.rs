@@ -9,10 +9,11 @@ use serde_json::json;
 use super::no_match;
 use super::{filter, report};
 use crate::cli::exit::Exit;
-use crate::cli::flags::{examples, switch};
+use crate::cli::flags::{examples, switch, valued};
+use crate::cli::progress::Progress;
 use crate::cli::{document, print};
 use crate::error::Error;
-use crate::outbox::operate::list::Pages;
+use crate::outbox::operate::list::{Header, Pages};
 use crate::outbox::operate::report_hidden_rows;
 use crate::outbox::{self, Listed, Outbox};
 
@@ -25,13 +26,27 @@ const PAGE_EVENTS: usize = 1_000;
 pub(super) fn command() -> Command {
     let command = Command::new("list").about("List events, without their payloads");
     let command = filter::flags_except(command, &[])
+        .arg(
+            valued("filter_header", "header", "NAME=VALUE")
+                .value_parser(header)
+                .help_heading("Which events")
+                .help("only events with this header, such as order=7, as a number or a text"),
+        )
         .arg(filter::after())
         .arg(switch("newest", "list the newest events (the highest row ids) first"))
         .arg(filter::json());
-    filter::with_settings(command, &[]).after_help(examples(
-        "outboxd list --status dead",
-        "outboxd list --type 'order.*' --newer-than 1h --json",
-    ))
+    filter::with_settings(command, &[])
+        .after_help(examples("outboxd list --status dead", "outboxd list --header order=7 --since 1d --json"))
+}
+
+/// An empty value is refused, because it usually comes from a variable that is not set.
+fn header(text: &str) -> Result<Header, &'static str> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() && !value.is_empty() => {
+            Ok(Header { name: name.into(), value: value.into() })
+        }
+        _ => Err("expected a header's name and its value, such as order=7"),
+    }
 }
 
 pub(super) fn list(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Error> {
@@ -49,8 +64,8 @@ pub(super) fn list(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
 
         let limit = filter::limit(matches).unwrap_or(LIMIT);
         let list = outbox::List { filter: filter.clone(), limit, newest: matches.get_flag("newest"), after };
-        let mut pages = Pages::open(outbox, &list)?;
-        let first = pages.read(outbox, PAGE_EVENTS)?;
+        let mut pages = Pages::open(outbox, &list, filter::one(matches, "filter_header"))?;
+        let first = next_page(outbox, &mut pages)?;
         Ok::<_, Error>((pages, first))
     })?;
     if first.is_empty() && after.is_none() {
@@ -69,7 +84,13 @@ pub(super) fn list(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
 
 /// Returns the next page, which is empty only at the end of the list.
 fn next_page(outbox: &mut Outbox, pages: &mut Pages) -> Result<Vec<Listed>, Error> {
-    outbox.together(|outbox| pages.read(outbox, PAGE_EVENTS))
+    let progress = Progress::start("searched");
+    let show = |rows| {
+        if let Some(progress) = &progress {
+            progress.count().add(rows);
+        }
+    };
+    outbox.together(|outbox| pages.read(outbox, PAGE_EVENTS, show))
 }
 
 /// Prints the list as one line. After an error the document is still open, and [`document::fail`] closes it.
@@ -80,7 +101,8 @@ fn print_as_json(outbox: &mut Outbox, pages: &mut Pages, mut page: Vec<Listed>) 
         let events: Vec<_> = page.iter().map(|event| report::event(event).to_string()).collect();
         print::text(&format!("{separator}{}", events.join(",")));
         separator = ",";
-        page = next_page(outbox, pages)?;
+        // A progress line would overwrite the unfinished line on a terminal.
+        page = outbox.together(|outbox| pages.read(outbox, PAGE_EVENTS, drop))?;
     }
     print::line(format_args!(r#"],"next_after":{}}}"#, json!(pages.next_after())));
     document::finished();

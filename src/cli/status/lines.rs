@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::{BrokerView, Overview, STATUSES, blocking_reason};
+use super::{BrokerView, COUNTED_ROWS_MAX, Overview, STATUSES, blocking_reason};
 use crate::cli::layout::{Line, Severity, Tone};
 use crate::cli::print;
 use crate::config::TableName;
@@ -35,6 +35,13 @@ impl Overview {
 
         lines.push(Line::default());
         lines.extend(self.count_lines(&seen.counts));
+        if seen.is_large {
+            let why =
+                format!("the table has over {COUNTED_ROWS_MAX} rows; to count the finished events too, run");
+            lines.push(
+                Line::default().advice(&Remedy::step(why, shell::outboxd("status --json", &self.table))),
+            );
+        }
         lines.extend(backlog_lines(&seen.backlog, min_age, &seen.backoff_note));
         lines.extend(part_lines("sources", &seen.sources, |all| all.iter().flat_map(source_lines).collect()));
         lines.extend(part_lines("dead and refused events", &seen.refusals, |refusals| {

@@ -18,7 +18,7 @@ use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::error::{Error, Result, item};
 use crate::outbox::inspect::SeenRelay;
-use crate::outbox::operate::backlog::sample_backlog;
+use crate::outbox::operate::backlog::{counts_if_small, sample_backlog};
 use crate::outbox::operate::refusals::{Refusals, refusals};
 use crate::outbox::operate::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, snapshot_holders};
 use crate::outbox::table::advice;
@@ -30,6 +30,10 @@ use crate::source::{Counting, Survey};
 
 /// The known statuses, in the order in which they are printed. Any other status in the table is printed after them.
 const STATUSES: [&str; 6] = ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"];
+
+/// For a person, the finished events are counted only in a table with at most this many rows. Programs rely on the
+/// counts, so the JSON always has them.
+const COUNTED_ROWS_MAX: u64 = 100_000;
 
 /// Says whether `status` reads the finished events, which may be many.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,6 +65,8 @@ struct DatabaseView {
     relays: Vec<SeenRelay>,
     /// The number of events in each status, or `None` for a status that was not counted.
     counts: Vec<(String, Option<u64>)>,
+    /// This is true if the table has too many rows for its finished events to be counted.
+    is_large: bool,
     backlog: Backlog,
     /// A note that says when the next event's back-off ends. It is empty if no event backs off.
     backoff_note: Remedy,
@@ -81,6 +87,7 @@ struct DatabaseView {
 struct Counts {
     /// The number of events in each status, or `None` for a status that was not counted.
     by_status: Vec<(String, Option<u64>)>,
+    is_large: bool,
     /// The warning that a count has failed.
     warning: Option<Finding>,
 }
@@ -142,7 +149,7 @@ fn read_database(
     // The snapshots are read before the events, because they share a transaction with the questions above.
     let snapshots = snapshot_holders(outbox, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS);
 
-    let counts = count(outbox, history);
+    let counts = count(outbox, format, history);
     let backlog = sample_backlog(outbox)?;
     let refusals = refusals(outbox);
     let full_queue =
@@ -181,11 +188,12 @@ fn read_database(
         Vec::from_iter(alerts::with_queues(&seen, config).into_iter().map(|alert| alert.finding));
     alerts.retain(|alert| ![alerts::ROW_SECURITY, item::SOURCE].contains(&alert.item));
 
-    let backoff_note = events::backoff_note(outbox, &backlog);
+    let backoff_note = events::backoff_note(&backlog, outbox.table());
     Ok(DatabaseView {
         server,
         relays: seen.peers.relays,
         counts: counts.by_status,
+        is_large: counts.is_large,
         backlog,
         backoff_note,
         refusals,
@@ -200,13 +208,19 @@ fn read_database(
     })
 }
 
-/// Counts the events by status. If the history is not counted, or is too long to be counted in time, the counts of the
-/// WAITING, FAILED and DEAD events come from their indexes.
-fn count(outbox: &mut Outbox, history: History) -> Counts {
+/// Counts the events by status. If the history is not counted, the counts of the WAITING, FAILED and DEAD events come
+/// from their indexes.
+fn count(outbox: &mut Outbox, format: Format, history: History) -> Counts {
+    let mut is_large = false;
     let mut history_error = None;
     if history == History::Counted {
-        match outbox.counts() {
-            Ok(counts) => return Counts { by_status: ordered(&counts), warning: None },
+        let counts = match format {
+            Format::Text => counts_if_small(outbox, COUNTED_ROWS_MAX),
+            Format::Json => outbox.counts().map(Some),
+        };
+        match counts {
+            Ok(Some(counts)) => return Counts { by_status: ordered(&counts), is_large, warning: None },
+            Ok(None) => is_large = true,
             Err(error) => history_error = Some(error),
         }
     }
@@ -230,7 +244,7 @@ fn count(outbox: &mut Outbox, history: History) -> Counts {
         }
     };
     let counts = STATUSES.map(|status| (status.to_string(), known.get(status).copied()));
-    Counts { by_status: counts.into(), warning }
+    Counts { by_status: counts.into(), is_large, warning }
 }
 
 impl Overview {

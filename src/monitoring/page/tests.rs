@@ -61,6 +61,7 @@ fn figures_of(settings: &Settings) -> Figures {
             held_back: 4,
             oldest_due: Some(Duration::from_secs(400)),
             oldest_refused: Some(Duration::from_secs(1500)),
+            backoff_end: None,
             more: false,
         }),
         blocked: Some(BlockedKeys {

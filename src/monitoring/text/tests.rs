@@ -25,6 +25,7 @@ fn figures() -> Figures {
             held_back: 4,
             oldest_due: Some(Duration::from_millis(90_500)),
             oldest_refused: Some(Duration::from_secs(1500)),
+            backoff_end: None,
             more: false,
         }),
         snapshots: Some(vec![crate::outbox::OldSnapshot {

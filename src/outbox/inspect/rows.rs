@@ -10,8 +10,9 @@ use crate::error::Result;
 use crate::outbox::claim::fetch::lossy;
 use crate::outbox::connect::connection::Connection;
 use crate::outbox::connect::failure::failure;
+use crate::outbox::operate::backlog::UNSCHEDULED_MAX;
 use crate::outbox::sql::session::BY_INDEX;
-use crate::outbox::sql::{self, ClientExt, Statements, values};
+use crate::outbox::sql::{self, ClientExt, Statements, bigint, values};
 use crate::outbox::table::{QueryResult, attempt};
 
 const UNFINISHED: &str = "'WAITING', 'FAILED'";
@@ -24,6 +25,13 @@ const SAMPLE_ROWS: i64 = 5_000;
 /// this limit.
 const SEARCH_TIME: Duration = Duration::from_secs(3);
 
+/// The search reads this many rows at a time.
+const PAGE_ROWS: usize = 1_000;
+
+/// After this many pages of unfinished rows, the search leaves out the scheduled events, of which a healthy outbox
+/// may have millions.
+const PAGES_WITH_SCHEDULED: usize = 20;
+
 /// The search ends after this many unreadable rows.
 const UNREADABLE_MAX: usize = 100;
 
@@ -34,6 +42,8 @@ pub(crate) struct UnreadableRows {
     pub(crate) rows: Vec<(i64, Option<String>)>,
     /// This is true if the search stopped at `SEARCH_TIME` or `UNREADABLE_MAX`, so there may be more such rows.
     pub(crate) is_partial: bool,
+    /// This is true if the search has left out some scheduled events.
+    pub(crate) lacks_scheduled: bool,
     /// This is true once the statement that reads rows has succeeded. Until then its errors may not be about a row.
     has_read: bool,
 }
@@ -88,10 +98,22 @@ impl UnreadableRows {
 
         let started = Instant::now();
         let mut from = Some(i64::MIN);
-        while let Some(lowest) = from {
-            let page = connection
-                .ask(&BY_INDEX.text(), |client| client.rows(&next_page, values![first_id = lowest]))?;
-            let page = page.iter().map(|row| row.try_get("id")).collect::<QueryResult<Vec<i64>>>()?;
+        let mut unscheduled: Option<Vec<i64>> = None;
+        for pages in 0.. {
+            let Some(lowest) = from else { break };
+            if pages == PAGES_WITH_SCHEDULED && statuses == UNFINISHED {
+                unscheduled = unscheduled_ids(connection, statements)?;
+                self.lacks_scheduled = unscheduled.is_some();
+            }
+            let page = match &unscheduled {
+                Some(ids) => ids.iter().copied().filter(|id| *id >= lowest).take(PAGE_ROWS).collect(),
+                None => {
+                    let parameters = values![first_id = lowest, page_rows = bigint(PAGE_ROWS)];
+                    let page =
+                        connection.ask(&BY_INDEX.text(), |client| client.rows(&next_page, parameters))?;
+                    page.iter().map(|row| row.try_get("id")).collect::<QueryResult<Vec<i64>>>()?
+                }
+            };
             if page.is_empty() && self.has_read {
                 break;
             }
@@ -131,6 +153,24 @@ impl UnreadableRows {
         }
         Ok(())
     }
+}
+
+/// Returns the ascending ids of the unfinished events that may not be scheduled, or `None` if an index cannot list
+/// them.
+fn unscheduled_ids(
+    connection: &mut Connection<'_>,
+    statements: &Statements,
+) -> QueryResult<Option<Vec<i64>>> {
+    if !statements.capabilities.has_due_indexes {
+        return Ok(None);
+    }
+    let statement = statements.of(sql::scheduled::COUNTED);
+    let parameters = values![ids_max = UNSCHEDULED_MAX];
+    let mut rows = connection.ask(&BY_INDEX.text(), |client| client.rows(&statement, parameters))?;
+    let Some(row) = rows.pop() else { return Ok(None) };
+    let mut ids: Vec<i64> = row.try_get("ids")?;
+    ids.sort_unstable();
+    Ok(Some(ids))
 }
 
 fn kind(row: &Row) -> QueryResult<EventKind> {

@@ -114,7 +114,7 @@ impl AlertFacts {
         }
 
         facts.read_finished(outbox, history)?;
-        if history == History::Long {
+        if history == History::Long && !outbox.capabilities()?.has_only_known_statuses {
             facts.without_status = strays(outbox, sql::alerts::WITHOUT_STATUS, STRAYS_ROWS)?;
         }
         Ok(facts)
@@ -124,11 +124,12 @@ impl AlertFacts {
     fn read_finished(&mut self, outbox: &mut Outbox, history: History) -> Result<()> {
         let table = outbox.capabilities()?;
         let reads_newest = history.is_read(table);
-        let statement = match (table.has_expired_index, reads_newest) {
-            (true, true) => sql::alerts::EXPIRED_AND_STRAYS,
-            (true, false) if history != History::None => sql::alerts::EXPIRED,
-            (false, true) => sql::alerts::NEWEST_EXPIRED_AND_STRAYS,
-            (_, false) => return Ok(()),
+        let seeks_strays = reads_newest && !table.has_only_known_statuses;
+        let statement = match table.has_expired_index {
+            true if seeks_strays => sql::alerts::EXPIRED_AND_STRAYS,
+            true if history != History::None => sql::alerts::EXPIRED,
+            false if reads_newest => sql::alerts::NEWEST_EXPIRED_AND_STRAYS,
+            _ => return Ok(()),
         };
 
         let interval = sql::seconds(outbox.config.interval);
@@ -137,7 +138,7 @@ impl AlertFacts {
         self.expired = row.count("expired")?;
         self.expired_after_refusal = row.count("refused")?;
         self.expired_within_interval = row.count("short_lived")?;
-        if reads_newest {
+        if seeks_strays {
             self.without_status = Strays::read(&row)?;
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::backlog::{self, Backlog, ServerInfo, StatusCount, Unfinished};
 use super::facts::Facts;
-use super::list::{self, List, Listing};
+use super::list::{self, Header, List, Listing};
 use super::show::{self, Show, Shown};
 use super::{BlockedKeys, OldSnapshot, blocked};
 use crate::error::Result;
@@ -22,7 +22,18 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn list(&mut self, list: &List) -> Result<Listing> {
-        self.together(|outbox| list::list(outbox, list))
+        self.together(|outbox| list::list(outbox, list, None))
+    }
+
+    /// Works like [`list`](Self::list), for only the events whose header `name` has this `value`. The value `7` finds
+    /// both the number 7 and the string "7". No index has the headers, so narrow a long history with
+    /// [`Filter::published_since`](super::Filter::published_since).
+    ///
+    /// # Errors
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
+    pub fn list_by_header(&mut self, list: &List, name: &str, value: &str) -> Result<Listing> {
+        let header = Header { name: name.into(), value: value.into() };
+        self.together(|outbox| list::list(outbox, list, Some(header)))
     }
 
     /// Returns the name of each column that cannot be read in the row with the id `row`, together with the reason.
@@ -71,12 +82,13 @@ impl Outbox {
         self.together(backlog::unfinished)
     }
 
-    /// Counts the unfinished events by the reason why they are still waiting. This reads all unfinished events.
+    /// Counts the unfinished events by the reason why they are still waiting. This reads all unfinished events, except
+    /// that many scheduled ones are only counted in an index.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn backlog(&mut self) -> Result<Backlog> {
-        self.together(|outbox| backlog::read_backlog(outbox, None))
+        self.together(backlog::whole_backlog)
     }
 
     /// Returns true if any event is due and not held back by an earlier event with the same ordering key. An event that

@@ -7,7 +7,7 @@ use super::query::Query;
 use super::standing::Moment;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, values};
+use crate::outbox::sql::{self, Statement, Values, bigint, values};
 
 /// The number of events that have one status.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,6 +60,7 @@ pub struct Backlog {
     pub oldest_due: Option<Duration>,
     /// The age of the oldest event that has failed or backed off, and will be tried again.
     pub oldest_refused: Option<Duration>,
+    pub(crate) backoff_end: Option<BackoffEnd>,
     /// This is true if a sample has left events out, so each count and each age is only a lower bound.
     pub(crate) more: bool,
 }
@@ -84,6 +85,10 @@ pub(crate) fn usual_wait_max(interval: Duration) -> Duration {
 
 /// A sample reads at most this many of the oldest unfinished events, and as many of the newest.
 const SAMPLE_END_ROWS: i64 = 100_000;
+
+/// Beside many scheduled events, fewer than this many other events are listed by id. A sample would leave out a part of
+/// a longer list anyway.
+pub(crate) const UNSCHEDULED_MAX: i64 = 2 * SAMPLE_END_ROWS;
 
 /// The search for the finished event that blocked a key covers this many rows before the key's first unfinished event.
 pub(super) const HEAD_BEFORE_ROWS: i64 = 250_000;
@@ -114,8 +119,24 @@ pub struct ServerInfo {
 }
 
 pub(super) fn counts(outbox: &mut Outbox) -> Result<Vec<StatusCount>> {
+    read_counts(outbox, sql::status::COUNTS, values![])
+}
+
+/// Returns the counts of a table that has at most `rows_max` rows. Of a larger table, no further row is read.
+pub(crate) fn counts_if_small(outbox: &mut Outbox, rows_max: u64) -> Result<Option<Vec<StatusCount>>> {
+    let statement = sql::status::COUNTS.with("counted_rows", sql::parts::SOME_COUNTED_ROWS);
+    let counts = read_counts(outbox, statement, values![rows_max = bigint(rows_max + 1)])?;
+    let rows: u64 = counts.iter().map(|status| status.count).sum();
+    Ok((rows <= rows_max).then_some(counts))
+}
+
+fn read_counts(
+    outbox: &mut Outbox,
+    statement: Statement,
+    parameters: Values<'static>,
+) -> Result<Vec<StatusCount>> {
     let mut counts: Vec<StatusCount> = Vec::new();
-    for row in Query::new("counting events", sql::status::COUNTS, values![]).scanning().rows(outbox)? {
+    for row in Query::new("counting events", statement, parameters).scanning().rows(outbox)? {
         let status = match row.get("status")? {
             Some(ours) => Some(ours),
             None => listed(outbox, &[row.get("example")?])?.pop().map(|event| event.status),
@@ -137,25 +158,71 @@ pub(super) fn unfinished(outbox: &mut Outbox) -> Result<Unfinished> {
     Ok(Unfinished { waiting: row.count("waiting")?, failed: row.count("failed")?, dead: row.count("dead")? })
 }
 
-/// Measures the backlog. Of a large backlog, only the oldest and the newest `SAMPLE_END_ROWS` events are read.
-pub(crate) fn sample_backlog(outbox: &mut Outbox) -> Result<Backlog> {
-    read_backlog(outbox, Some(SAMPLE_END_ROWS))
+/// The events that are certainly scheduled, as a count, and all other unfinished events, by their ids.
+struct BesideScheduled {
+    scheduled: u64,
+    ids: Vec<i64>,
 }
 
-pub(super) fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<Backlog> {
-    let query =
-        |by_key: bool| Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key, rows_max]);
+impl BesideScheduled {
+    /// Returns `None` if few events are scheduled, if the other events are too many, or if the table lacks the indexes.
+    fn read(outbox: &mut Outbox) -> Result<Option<Self>> {
+        if !outbox.capabilities()?.has_due_indexes {
+            return Ok(None);
+        }
+        let parameters = values![ids_max = UNSCHEDULED_MAX];
+        let query = Query::new("counting scheduled events", sql::scheduled::COUNTED, parameters);
+        let Some(row) = query.rows(outbox)?.pop() else { return Ok(None) };
+        Ok(Some(Self { scheduled: row.count("scheduled")?, ids: row.get("ids")? }))
+    }
+}
+
+/// Measures the backlog. Of a large backlog, only the oldest and the newest `SAMPLE_END_ROWS` events are read.
+pub(crate) fn sample_backlog(outbox: &mut Outbox) -> Result<Backlog> {
+    let beside_scheduled = BesideScheduled::read(outbox)?;
+    read_backlog(outbox, Some(SAMPLE_END_ROWS), beside_scheduled)
+}
+
+/// Works like [`sample_backlog`] with one statement less, for a caller who knows that few events are scheduled.
+pub(crate) fn sample_backlog_beside_few(outbox: &mut Outbox) -> Result<Backlog> {
+    read_backlog(outbox, Some(SAMPLE_END_ROWS), None)
+}
+
+pub(super) fn whole_backlog(outbox: &mut Outbox) -> Result<Backlog> {
+    let beside_scheduled = BesideScheduled::read(outbox)?;
+    read_backlog(outbox, None, beside_scheduled)
+}
+
+fn read_backlog(
+    outbox: &mut Outbox,
+    rows_max: Option<i64>,
+    beside_scheduled: Option<BesideScheduled>,
+) -> Result<Backlog> {
+    let (scheduled, ids) = beside_scheduled.map_or((0, None), |beside| (beside.scheduled, Some(beside.ids)));
+    let query = |by_key: bool| {
+        Query::new(
+            "looking at the backlog",
+            sql::status::BACKLOG,
+            values![by_key, rows_max, ids = ids.clone()],
+        )
+    };
     // A damaged ordering key makes the query fail. It is then repeated without comparing keys, so events that are held
     // back count as due.
     let groups = query(true).attempt(outbox)?.or_else(|_| query(false).rows(outbox))?;
 
-    let mut backlog = Backlog::default();
+    let mut backlog = Backlog { scheduled, ..Backlog::default() };
     let mut oldest_head = None;
     for group in groups {
         let events = group.count("events")?;
         match group.get("state")? {
             "young" => backlog.young += events,
-            "backing_off" | "tried" => backlog.backing_off += events,
+            "backing_off" | "tried" => {
+                backlog.backing_off += events;
+                if let Some(at) = group.get("next_due_at")? {
+                    let first = Moment { at, left: group.duration("next_due_in")? };
+                    backlog.backoff_end = Some(BackoffEnd { first, has_failed: group.get("has_failed")? });
+                }
+            }
             "scheduled" => backlog.scheduled += events,
             _ if group.get("held")? => backlog.held_back += events,
             _ => {
@@ -204,24 +271,11 @@ pub(super) fn heads_due_for(
 }
 
 /// The earliest time at which an event's back-off ends.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct BackoffEnd {
     pub(crate) first: Moment,
     /// This is true if any event that is backing off is FAILED, and can therefore be retried by hand.
     pub(crate) has_failed: bool,
-}
-
-/// Returns the end of the earliest back-off, or `None` if no event is backing off. This reads all unfinished events,
-/// unless `backlog` already shows that none is backing off.
-pub(crate) fn backoff_end(outbox: &mut Outbox, backlog: &Backlog) -> Result<Option<BackoffEnd>> {
-    if backlog.backing_off == 0 {
-        return Ok(None);
-    }
-    let query = Query::new("looking for events that wait to be retried", sql::status::BACKOFF_END, values![]);
-    let row = query.row(outbox)?;
-    let Some(at) = row.get("due_at")? else { return Ok(None) };
-    let first = Moment { at, left: row.duration("due_in")? };
-    Ok(Some(BackoffEnd { first, has_failed: row.get("has_failed")? }))
 }
 
 pub(super) fn has_due(outbox: &mut Outbox) -> Result<bool> {
@@ -234,7 +288,7 @@ pub(super) fn has_due(outbox: &mut Outbox) -> Result<bool> {
 }
 
 /// Returns true if enough events are scheduled or backing off that claims use an index to skip them.
-/// [`Outbox::backlog`] would read all of those events.
+/// [`Outbox::backlog`] would count all of those events.
 pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
     let query = Query::new("looking for scheduled events", sql::scheduled::ARE_MANY, values![]);
     let is_indexed = outbox.capabilities()?.has_due_indexes;

@@ -199,15 +199,17 @@ impl Filter {
         source.clone().pending(conditions.join(" and "))
     }
 
-    /// Returns the smallest index that covers all matching rows.
+    /// Returns true if every matching event has one of these statuses.
+    pub(super) fn has_only(&self, statuses: &[Status]) -> bool {
+        !self.statuses.is_empty() && self.statuses.iter().all(|status| statuses.contains(status))
+    }
+
+    /// Returns the smallest index by id that covers all matching rows.
     pub(super) fn index(&self) -> PageIndex {
-        let only = |among: &[Status]| {
-            !self.statuses.is_empty() && self.statuses.iter().all(|status| among.contains(status))
-        };
         match self.ordering_key {
-            Some(_) if only(&[Status::Waiting, Status::Failed, Status::Dead]) => PageIndex::Keys,
-            _ if only(&[Status::Failed, Status::Dead]) => PageIndex::Refused,
-            _ if only(&[Status::Waiting, Status::Failed]) => PageIndex::Unfinished,
+            Some(_) if self.has_only(&[Status::Waiting, Status::Failed, Status::Dead]) => PageIndex::Keys,
+            _ if self.has_only(&[Status::Failed, Status::Dead]) => PageIndex::Refused,
+            _ if self.has_only(&[Status::Waiting, Status::Failed]) => PageIndex::Unfinished,
             _ => PageIndex::Primary,
         }
     }

@@ -74,10 +74,30 @@ pub struct Listing {
     pub next_after: Option<i64>,
 }
 
-pub(super) fn list(outbox: &mut Outbox, list: &List) -> Result<Listing> {
-    let mut pages = Pages::open(outbox, list)?;
-    let events = pages.read(outbox, usize::MAX)?;
+/// A header that an event must have. The value is compared with the text of the header's string, number or boolean.
+#[derive(Debug, Clone)]
+pub(crate) struct Header {
+    pub(crate) name: String,
+    pub(crate) value: String,
+}
+
+pub(super) fn list(outbox: &mut Outbox, list: &List, header: Option<Header>) -> Result<Listing> {
+    let mut pages = Pages::open(outbox, list, header)?;
+    let events = pages.read(outbox, usize::MAX, drop)?;
     Ok(Listing { events, next_after: pages.next_after() })
+}
+
+/// Returns whether any event matches the filter. Returns `None` if none of the newest `rows_max` rows does, and the
+/// table has more.
+pub(crate) fn has_match(outbox: &mut Outbox, filter: Filter, rows_max: u64) -> Result<Option<bool>> {
+    let mut cursor = Pages::open(outbox, &List { filter, limit: 1, newest: true, after: None }, None)?.cursor;
+    while cursor.examined < rows_max {
+        let Some(rows) = cursor.next(outbox)? else { return Ok(Some(false)) };
+        if !rows.is_empty() {
+            return Ok(Some(true));
+        }
+    }
+    Ok(None)
 }
 
 /// A list that is read piece by piece. All pieces count the filter's relative times from the same moment.
@@ -87,9 +107,9 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    pub(crate) fn open(outbox: &mut Outbox, list: &List) -> Result<Self> {
+    pub(crate) fn open(outbox: &mut Outbox, list: &List, header: Option<Header>) -> Result<Self> {
         let List { filter, limit, newest, after } = list.clone();
-        let selection = Selection {
+        let mut selection = Selection {
             what: "listing events",
             filter,
             after,
@@ -97,15 +117,28 @@ impl Pages {
             newest,
             ..Selection::default()
         };
+        if let Some(Header { name, value }) = header {
+            selection.reads_headers = true;
+            selection.applies = Some(sql::parts::HAS_HEADER);
+            selection.own = values![header_name = name, header_value = value];
+        }
         let now = outbox.now()?;
         Ok(Self { cursor: FilterCursor::open(outbox, selection, now)?, newest })
     }
 
-    /// Reads the next events, until it has at least `events_min` or the list has ended.
-    pub(crate) fn read(&mut self, outbox: &mut Outbox, events_min: usize) -> Result<Vec<Listed>> {
+    /// Reads the next events, until it has at least `events_min` or the list has ended. `on_page` gets the number of
+    /// rows in each page that is searched.
+    pub(crate) fn read(
+        &mut self,
+        outbox: &mut Outbox,
+        events_min: usize,
+        mut on_page: impl FnMut(u64),
+    ) -> Result<Vec<Listed>> {
         let mut events = Vec::new();
         while events.len() < events_min {
+            let examined = self.cursor.examined;
             let Some(rows) = self.cursor.next(outbox)? else { break };
+            on_page(self.cursor.examined - examined);
             events.extend(listed(outbox, &rows)?);
         }
         if self.newest {

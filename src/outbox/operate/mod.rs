@@ -9,6 +9,7 @@ pub(crate) mod alert_facts;
 mod api;
 pub(crate) mod backlog;
 mod blocked;
+mod by_time;
 mod change;
 pub(crate) mod checkpoint;
 pub(crate) mod deadlines;
@@ -50,4 +51,5 @@ pub(crate) use {
     retry::{erased::erased_among, retry},
     skip::skip,
     snapshots::{SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, snapshot_holders},
+    walk::FilterCursor,
 };

@@ -48,6 +48,19 @@ pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<F
     FilterCursor::open(outbox, selection, span.began)
 }
 
+/// Starts a search for the events with an ordering key that follow the row `after`, whatever their status is.
+pub(crate) fn walk_keyed(outbox: &mut Outbox, after: i64) -> Result<FilterCursor> {
+    let selection = Selection {
+        what: "looking for later events",
+        after: Some(after),
+        has_whole_pages: true,
+        applies: Some(sql::parts::HAS_KEY),
+        ..Selection::default()
+    };
+    // The filter has no age, so the search needs no time.
+    FilterCursor::open(outbox, selection, 0.0)
+}
+
 /// Takes at least one of `rows` from their front. Returns the number of rows taken, and consecutive batches of them
 /// that have at most `bytes_max` bytes. A larger row gets a batch of its own.
 pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Result<(usize, Vec<Vec<i64>>)> {

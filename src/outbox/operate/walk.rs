@@ -1,5 +1,6 @@
 //! Finds the rows that match a filter, by reading the table page by page. The operator's commands share this search.
 
+use super::by_time;
 use super::filter::{Filter, PageIndex};
 use super::named::rows_of;
 use super::query::Query;
@@ -13,6 +14,9 @@ const PAGE_ROWS: u64 = 5_000;
 /// One page returns at most this many matching rows, unless the selection has whole pages.
 const BATCH_ROWS: u64 = 1_000;
 
+/// Looking a row up by its id costs about as much as reading this many rows in turn, and more with partitions.
+const ROWS_PER_LOOKUP: u64 = 10;
+
 /// The rows that a command searches for, and the order and limits of the search.
 #[derive(Clone, Default)]
 pub(super) struct Selection {
@@ -23,6 +27,8 @@ pub(super) struct Selection {
     pub(super) finds_retried: bool,
     /// If this is true, `applies` and `note` may read the column `is_erased`.
     pub(super) finds_erased: bool,
+    /// If this is true, `applies` may read the column `headers`.
+    pub(super) reads_headers: bool,
     pub(super) after: Option<i64>,
     /// The search ends at the row with this id, even if the table keeps growing.
     pub(super) last: Option<i64>,
@@ -88,6 +94,17 @@ pub(super) fn ids_with(note: Option<Note>, matches: &[Match]) -> Vec<i64> {
     matches.iter().filter(|row| row.note == note).map(|row| row.id).collect()
 }
 
+/// The rows that a search still has to examine, beyond its position.
+#[derive(Default)]
+enum Rest {
+    /// An index by time may narrow the search, but has not been asked yet.
+    #[default]
+    NotNarrowed,
+    All,
+    /// Only the rows with these ascending ids can match.
+    Ids(Vec<i64>),
+}
+
 /// The position of a search through the table.
 #[derive(Default)]
 pub(crate) struct FilterCursor {
@@ -98,6 +115,11 @@ pub(crate) struct FilterCursor {
     pub(crate) after: Option<i64>,
     /// The number of matches that may still be returned before the limit is reached.
     pub(super) left: u64,
+    /// The number of rows in the pages so far.
+    pub(super) examined: u64,
+    /// This is true if an index by time would have listed only a few rows of the last page.
+    is_sparse: bool,
+    rest: Rest,
     is_at_end: bool,
 }
 
@@ -131,19 +153,62 @@ impl FilterCursor {
         if self.is_done() {
             return Ok(None);
         }
-        let page = loop {
-            match self.query(self.batch_rows()).attempt(outbox)?.ok().and_then(|mut rows| rows.pop()) {
-                Some(page) => break page,
+        // Asking an index by time may read many rows, which is not worth it while it could skip only a few.
+        if self.is_sparse && matches!(self.rest, Rest::NotNarrowed) {
+            let Selection { what, filter, .. } = &self.selection;
+            self.rest = by_time::ids(outbox, what, filter, &self.filter)?.map_or(Rest::All, Rest::Ids);
+        }
+
+        let (page, looked_up) = loop {
+            let ids = self.go_to_listed();
+            match self.query(self.batch_rows(), &ids).attempt(outbox)?.ok().and_then(|mut rows| rows.pop()) {
+                Some(page) => break (page, ids),
                 None if self.page_rows > 1 => self.page_rows = self.page_rows.div_ceil(8),
-                None => break self.query(0).row(outbox)?,
+                None => break (self.query(0, &ids).row(outbox)?, ids),
             }
         };
+
+        let mut page_last = page.get("last")?;
+        let mut page_length = page.count("length")?;
+        self.is_sparse = page.count("listable")? * ROWS_PER_LOOKUP < page_length;
+        // A row that was deleted or changed since it was listed shortens its page, but must not end the search.
+        if let Some(ids) = looked_up {
+            if page_length < self.page_rows {
+                page_last = if self.selection.newest { ids.first() } else { ids.last() }.copied();
+                page_length = ids.len() as u64;
+            }
+        }
 
         let ids: Vec<i64> = page.get("matched")?;
         let notes: Vec<Option<&str>> = page.get("notes")?;
         let matches = self.up_to_limit(ids.into_iter().zip(notes).map(Match::new));
-        self.advance(&matches, page.get("last")?, page.count("length")?, page.get("ends")?);
+        self.advance(&matches, page_last, page_length, page.get("ends")?);
         Ok(Some(matches))
+    }
+
+    /// Moves the position past the rows that an index by time has not listed. Returns the ascending ids of the next
+    /// page if they lie so far apart that they have to be looked up.
+    fn go_to_listed(&mut self) -> Option<Vec<i64>> {
+        let Rest::Ids(ids) = &self.rest else { return None };
+        let page_rows = self.page_rows as usize;
+        let page = if self.selection.newest {
+            let (rest, _) =
+                ids.split_at(ids.partition_point(|id| self.after.is_none_or(|after| *id < after)));
+            rest.rchunks(page_rows).next()
+        } else {
+            let (_, rest) = ids.split_at(ids.partition_point(|id| Some(*id) <= self.after));
+            rest.chunks(page_rows).next()
+        };
+        match page.unwrap_or_default() {
+            page @ [lowest, .., highest]
+                if highest.abs_diff(*lowest) < page.len() as u64 * ROWS_PER_LOOKUP =>
+            {
+                self.after =
+                    if self.selection.newest { highest.checked_add(1) } else { lowest.checked_sub(1) };
+                None
+            }
+            page => Some(page.to_vec()),
+        }
     }
 
     /// Takes matches until the limit is used up.
@@ -159,7 +224,7 @@ impl FilterCursor {
         taken
     }
 
-    fn query(&self, batch: u64) -> Query {
+    fn query(&self, batch: u64, ids: &Option<Vec<i64>>) -> Query {
         let Selection { what, filter, newest, applies, ends, note, own, .. } = &self.selection;
         let (beyond, up_to, direction, last) =
             if *newest { ("<", ">=", "desc", "min") } else { (">", "<=", "asc", "max") };
@@ -176,10 +241,13 @@ impl FilterCursor {
         if self.selection.finds_erased {
             page = page.with("page_is_erased", sql::parts::IS_ERASED);
         }
+        if self.selection.reads_headers {
+            page = page.with("page_headers", "headers");
+        }
         // A page of one row always uses the primary key. Reading by the index of keys compares ordering keys, which
         // fails on a damaged key, and such a page must not fail.
         let index = if self.page_rows > 1 { filter.index() } else { PageIndex::Primary };
-        let parameters = values![
+        let mut parameters = values![
             after = self.after,
             last_id = self.selection.last,
             finds_retried = self.selection.finds_retried,
@@ -187,6 +255,9 @@ impl FilterCursor {
             matches_max = bigint(batch),
             index = index.name()
         ];
+        if let Some(ids) = ids {
+            parameters = parameters.or(&values![ids = ids.clone()]);
+        }
         Query::new(what, page, parameters.or(&self.filter).or(own))
     }
 
@@ -195,6 +266,7 @@ impl FilterCursor {
         let is_full = matched >= self.batch_rows() || self.left == 0;
         let is_last = page_length < self.page_rows || (ends && matched == 0 && self.page_rows == PAGE_ROWS);
         self.is_at_end = is_last && !is_full;
+        self.examined += page_length;
         let last_examined = if is_full { rows.last().map(|row| row.id) } else { page_last };
         self.after = last_examined.or(self.after);
         // After a full batch, the next page is only as long as a batch. If every row matches, the rest of a longer page

@@ -83,6 +83,10 @@ pub(crate) struct Capabilities {
     pub(super) has_due_indexes: bool,
     /// True if the table has the index of expired events.
     pub(super) has_expired_index: bool,
+    /// True if the table has our index on `published_at`.
+    pub(super) has_published_index: bool,
+    /// True if constraints keep every row's status among ours.
+    pub(super) has_only_known_statuses: bool,
     pub(crate) secret_index: SecretIndex,
     pub(super) may_read_headers: bool,
     /// The largest rounding error of a time in `created_at`, such as half a second for `timestamp(0)`.
@@ -130,6 +134,8 @@ impl Default for Capabilities {
             changed_history: ChangedRows::Id,
             has_due_indexes: false,
             has_expired_index: false,
+            has_published_index: false,
+            has_only_known_statuses: false,
             secret_index: SecretIndex::Missing,
             may_read_headers: true,
             created_at_rounding: Duration::ZERO,

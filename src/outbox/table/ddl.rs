@@ -21,6 +21,14 @@ const INDEXES: &str = concat!(
     schema!("0027_expired")
 );
 
+/// This index has the whole history, so the printed SQL builds it only in a small table.
+const PUBLISHED_INDEX: &str = schema!("0029_published_at");
+
+const ABOUT_PUBLISHED_INDEX: &str = "\
+-- Writers would wait while the next index is built, so this block leaves it out if the table has over 100,000 rows.
+-- Then run outboxd init. Without partitions, you can also run the CREATE INDEX by itself, with the word concurrently.
+";
+
 const ABOUT_AUTOVACUUM: &str = "\
 -- Each event leaves a dead row, over which the relay has to step, so autovacuum must run earlier than by default.
 -- A table or partition that already has autovacuum parameters keeps them.
@@ -37,12 +45,13 @@ pub(super) enum Index {
     Expiring,
     Secret,
     Expired,
+    Published,
     EventId,
     EventText,
 }
 
 impl Index {
-    pub(super) const ALL: [Self; 10] = [
+    pub(super) const ALL: [Self; 11] = [
         Self::Unfinished,
         Self::Keys,
         Self::Held,
@@ -51,6 +60,7 @@ impl Index {
         Self::Expiring,
         Self::Secret,
         Self::Expired,
+        Self::Published,
         Self::EventId,
         Self::EventText,
     ];
@@ -80,6 +90,7 @@ impl Index {
             Self::Expiring => "expiring",
             Self::Secret => "secret",
             Self::Expired => "expired",
+            Self::Published => "published_at",
             Self::EventId => "event_id",
             Self::EventText => "event_text",
         }
@@ -91,9 +102,17 @@ impl Index {
     }
 }
 
-/// Returns the SQL that creates the indexes of a new table, within its transaction.
+/// Returns the SQL that creates the indexes within a transaction.
 pub(super) fn indexes_create(table: &TableName) -> String {
-    of_schema(&INDEXES.replace(" {concurrently}", ""), table)
+    let in_transaction = |text: &str| text.replace(" {concurrently}", "");
+    let published = sql::init::INDEX_IF_SMALL
+        .with(
+            "statement",
+            Statement::of_schema(in_transaction(PUBLISHED_INDEX).trim_end().replace('\n', "\n    ")),
+        )
+        .with("index_name", quote_literal(&suffixed(table, Index::Published.suffix())));
+    let others = of_schema(&in_transaction(INDEXES), table);
+    format!("{others}\n{ABOUT_PUBLISHED_INDEX}{}\n", named(published, table))
 }
 
 /// Returns the SQL that sets the autovacuum parameters of the table, or of each of its partitions.
@@ -117,7 +136,7 @@ pub(super) fn index_definition(index: Index) -> String {
 
 /// Returns the statement of the schema files that creates the index, with its placeholders not yet filled in.
 fn index_statement(index: Index) -> String {
-    let all = without_comments(&[INDEXES, schema!("0008_event_id")].concat());
+    let all = without_comments(&[INDEXES, PUBLISHED_INDEX, schema!("0008_event_id")].concat());
     let placeholder = format!("{{{}}}", index.placeholder());
     all.split(';').find(|statement| statement.contains(&placeholder)).unwrap_or_default().into()
 }

@@ -106,6 +106,9 @@ pub(super) struct Column {
     /// events.
     has_due_indexes: bool,
     has_expired_index: bool,
+    has_published_index: bool,
+    /// This is true if the column is `status`, and our constraints allow only our statuses in it.
+    has_only_known_statuses: bool,
     /// This is set if the column is `headers` and the table has the index of secret events.
     has_had_secrets: Option<bool>,
     pub(super) is_generated: bool,
@@ -119,7 +122,7 @@ impl Column {
         Ok(from_row!(row => Self {
             name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
             is_first_in_index, is_later_in_index, partition_key, may_read_ctid, has_due_indexes, has_expired_index,
-            default, unlisted,
+            has_published_index, has_only_known_statuses, default, unlisted,
             has_had_secrets, is_readable, precision; length
         }))
     }
@@ -259,6 +262,8 @@ impl TableDefinition {
             changed_history: id.map_or(ChangedRows::Id, Column::changed_history),
             has_due_indexes,
             has_expired_index: self.columns.iter().any(|column| column.has_expired_index),
+            has_published_index: self.columns.iter().any(|column| column.has_published_index),
+            has_only_known_statuses: self.columns.iter().any(|column| column.has_only_known_statuses),
             may_read_headers: self.column("headers").is_none_or(|column| column.is_readable),
             secret_index: match self.column("headers").and_then(|column| column.has_had_secrets) {
                 None => SecretIndex::Missing,

@@ -55,6 +55,10 @@ pub(super) fn optional(client: &mut Client, definition: &TableDefinition) -> Que
     if !definition.capabilities().has_expired_index && !definition.unlisted().contains(&"EXPIRED".into()) {
         lacking.push(Index::Expired);
     }
+    if !definition.capabilities().has_published_index && !definition.unlisted().contains(&"PUBLISHED".into())
+    {
+        lacking.push(Index::Published);
+    }
     Ok(lacking)
 }
 
@@ -100,6 +104,9 @@ pub(super) fn findings(
             }
             IndexState::Missing if index == Index::Expired => {
                 (lacks + ", so outboxd alerts can overlook expired events", run)
+            }
+            IndexState::Missing if index == Index::Published => {
+                (lacks + ", so a command with --since reads the whole table", run)
             }
             IndexState::Missing => (lacks + ", so a lookup by event_id may read the whole table", run),
             IndexState::Invalid => {
@@ -186,6 +193,7 @@ fn fragments(index: Index) -> Option<&'static [&'static str]> {
         Index::Expiring => Some(&["(expired_at)", "available_at", "'WAITING'", "'FAILED'"]),
         Index::Secret => Some(&["x_outboxd_secret", "COLLATE \"C\"", "id + 0", "'WAITING'", "'FAILED'"]),
         Index::Expired => Some(&["(available_at)", "available_at", "'EXPIRED'"]),
+        Index::Published => Some(&["(published_at)", "COALESCE", "'PUBLISHED'"]),
         Index::EventId | Index::EventText => None,
     }
 }
@@ -195,7 +203,7 @@ fn fragments(index: Index) -> Option<&'static [&'static str]> {
 fn fits(index: Index, index_sql: &str) -> bool {
     let Some(expected) = fragments(index) else { return false };
     let of_all_indexes = Index::ALL.into_iter().filter_map(fragments).flatten().copied();
-    let mut distinguishing = of_all_indexes.chain(["'PUBLISHED'", "'EXPIRED'", "'SKIPPED'"]);
+    let mut distinguishing = of_all_indexes.chain(["'SKIPPED'"]);
     index_sql.starts_with("btree (")
         && distinguishing.all(|fragment| index_sql.contains(fragment) == expected.contains(&fragment))
 }

@@ -37,14 +37,14 @@ const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The printed SQL begins with this comment.
 const ABOUT_FILE: &str = "\
--- This file makes the outbox of outboxd: a table, eight partial indexes, a trigger that keeps the order of each key,
+-- This file makes the outbox of outboxd: a table, nine partial indexes, a trigger that keeps the order of each key,
 -- the functions that append and cancel events, and a second table for the checkpoints of replays. It can be applied
 -- again: it then adds what is missing, and updates the functions.
 --
 -- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the
 -- file outside a transaction, as psql does by default. Writers then wait while an index is built, unless you add the
--- word concurrently, which a partitioned table does not allow. They also wait behind a long reader, such as a dump,
--- because each change of the table has to wait for that reader.
+-- word concurrently, which neither a partitioned table nor a DO block allows. They also wait behind a long reader, such
+-- as a dump, because each change of the table has to wait for that reader.
 ";
 
 const ABOUT_PENDING: &str = "\
@@ -204,12 +204,13 @@ fn plain_index(client: &mut Client, table: &TableName, index: Index, action: Ind
 }
 
 /// Builds one index, and returns true if it was built. Returns false if the index is optional and a value is too long
-/// for it, or if it is for scheduled, secret or expired events and the role may not create it. [`upgrade`] explains why
-/// that is no error.
+/// for it, or if the first release did not have it and the role may not create it. [`upgrade`] explains why that is no
+/// error.
 fn build_index(client: &mut Client, relation: &Relation, index: Index) -> QueryResult<bool> {
     let table = &relation.table;
     let perform = if relation.is_partitioned { partition::index } else { plain_index };
-    let is_upgrade = index.is_for_scheduled() || matches!(index, Index::Secret | Index::Expired);
+    let is_upgrade =
+        index.is_for_scheduled() || matches!(index, Index::Secret | Index::Expired | Index::Published);
     match perform(client, table, index, IndexAction::Build) {
         Err(error) if !index.is_required() && error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
             perform(client, table, index, IndexAction::DropIncomplete)?;

@@ -205,6 +205,8 @@ fn the_command_needs_only_to_read_and_waits_for_no_row_lock() {
 fn the_command_reads_as_many_rows_of_a_large_table_as_of_a_small_one() {
     let rows_read = |events| {
         let mut world = World::new();
+        // Without this constraint, the command also looks for unknown statuses among the newest rows.
+        world.sql("alter table event_outbox drop constraint event_outbox_status_is_known");
         write(&mut world, events, "status, published_at", "'PUBLISHED', now()");
         let status = "case when n % 5 = 0 then 'FAILED' else 'WAITING' end";
         let due_time = format!("case when n % 2 = 0 then {TOMORROW} end");

@@ -87,7 +87,9 @@ fn audit_names_the_exchange_of_undecided_events_if_their_rows_choose_it() {
     shop.set("exchange = case id when 3 then 'globex' else 'acme' end");
     shop.handled("id <= 2");
     shop.says(75, &format!("{AUDIT} --type 'order.*'"), &["0 missing", "on exchange \"globex\""]);
-    finds(&shop, "--routing-key 'order.*'", &[]);
+    // The consumer may be one tenant's, so the routing key does not decide the event of another tenant's exchange.
+    finds_beside(&shop, "--routing-key 'order.*'", &[], 1);
+    finds(&shop, "--routing-key 'order.*' --type 'order.*'", &[3]);
 }
 
 #[test]
@@ -98,7 +100,7 @@ fn audit_uses_the_route_of_a_row_whose_destination_is_blank() {
     shop.handled("id = 1");
     shop.world.configure("[[route]]\nevent_type = 'order.refunded'\nexchange = 'refunds'");
     finds(&shop, "--routing-key order.paid", &[2]);
-    finds_beside(&shop, "--routing-key '#'", &[2], 1);
+    finds(&shop, "--routing-key '#'", &[2, 3]);
     finds(&shop, "--type 'order.*'", &[2, 3]);
 }
 
@@ -114,15 +116,6 @@ fn audit_finds_an_event_whose_ordering_key_occurs_in_a_fixed_routing_key() {
         ));
         finds_beside(&shop, "--type 'order.*'", lost, undecided);
     }
-}
-
-#[test]
-fn audit_finds_an_event_whose_type_occurs_in_a_shared_routing_key() {
-    let mut shop = Shop::with(3);
-    shop.set("routing_key = case id when 3 then 'mails' else 'orders' end");
-    shop.set("event_type = 'order' where id > 1");
-    shop.handled("id = 1");
-    finds_beside(&shop, "--type 'order*'", &[2], 1);
 }
 
 /// These tests take several seconds each.
@@ -168,9 +161,9 @@ mod slow {
                 shop.set("routing_key = ordering_key || '.' || event_type");
             }
             shop.says(75, &pipe(), &["sent 1 event", "left out 4 events", "us.order.paid"]);
-            finds_beside(&shop, "--type 'order.*'", &[2, 4], 3);
+            finds_beside(&shop, "--type 'order.*'", &[], 5);
             finds_beside(&shop, "--since 2d", &[2], 4);
-            finds(&shop, "--routing-key 'eu.#'", &[2, 4]);
+            finds_beside(&shop, "--routing-key 'eu.#'", &[2, 4], 1);
             finds(&shop, "--routing-key 'us.#'", &[3, 5]);
             finds(&shop, "--type order.paid --routing-key '#'", &[2, 3, 6]);
             shop.says(0, &format!("{AUDIT} --routing-key uk.#"), &["matches no event"]);

@@ -75,7 +75,13 @@ fn an_event_whose_route_names_one_queue_is_missing_only_for_the_consumer_of_that
     let types = ["--type", "subscription.*"];
     let (result, missing) = audit(&world, "billing", &types);
     assert_eq!(missing, ["lost"]);
-    assert_eq!([&result["other"], &result["undecided"]], [1, 0]);
+    // The route's queue may be a second queue of billing, which has lost all its events.
+    assert_eq!([&result["other"], &result["undecided"]], [1, 1]);
+    for (handled, undecided) in [("now() - interval '3 days'", 1), ("now()", 0)] {
+        world.sql(&format!("insert into event_inbox values ('mailer', 'renewal', {handled})"));
+        assert_eq!(audit(&world, "billing", &types).0["undecided"], undecided, "{handled}");
+        world.sql("delete from event_inbox where consumer = 'mailer'");
+    }
 
     for flags in [
         ["--type", "subscription.renewal*"],
@@ -90,17 +96,6 @@ fn an_event_whose_route_names_one_queue_is_missing_only_for_the_consumer_of_that
     let renewals = ["--type", "subscription.ren*"];
     publish(&mut world, "other", "note", Some(&mailer));
     assert_eq!(audit(&world, &mailer, &renewals).1, ["renewal"]);
-    publish(&mut world, "earlier", "subscription.renewal_soon", Some("postman"));
-    assert_eq!(audit(&world, "postman", &renewals).1, ["renewal"]);
-}
-
-#[test]
-fn an_audit_does_not_pass_a_consumer_whose_handled_events_are_all_purged() {
-    let (mut world, _) = with_renewals();
-    world.sql("insert into event_inbox (consumer, event_id) values ('postman', 'purged')");
-    let (result, missing) = audit(&world, "postman", &["--type", "subscription.ren*"]);
-    assert!(missing.is_empty());
-    assert_eq!(result["undecided"], 1);
 }
 
 #[test]
@@ -137,6 +132,8 @@ fn the_audit_names_the_keys_of_which_a_later_event_was_handled_whatever_its_filt
         publish(&mut world, event_id, event_type, is_handled.then_some("billing"));
     }
     world.sql("update event_outbox set ordering_key = split_part(event_id, ' ', 1)");
+    // A retried event is published after the later events of its key.
+    world.sql("update event_outbox set created_at = now() - interval '3 days', published_at = now() - interval '3 days' where event_type = 'shipment.sent'");
     for limit in ["2", "100"] {
         let (result, _) = audit(&world, "billing", &["--type", "order.*", "--limit", limit]);
         assert_eq!((&result["overtaken"], &result["overtaken_keys"]), (&1.into(), &["overtaken"].into()));

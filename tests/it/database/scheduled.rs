@@ -185,7 +185,7 @@ mod slow {
         let _relay = day.world.start(&["--min-age", "0s", "--metrics-file", path.to_str().unwrap()]);
         wait_for(&["{state=\"scheduled\"} 50000\n", "{status=\"waiting\"} 50000\n"]);
         wait_until("the table is read again", deadline, || (day.count("as are_all") > 1).then_some(()));
-        assert_eq!(day.count("select unfinished.waiting"), 1);
+        assert_eq!(day.count("- failed as waiting"), 1);
 
         day.world.sql("update event_outbox set status = 'DEAD' where id = 1");
         wait_for(&["{state=\"scheduled\"} 49999\n", "{status=\"dead\"} 1\n"]);

@@ -41,6 +41,7 @@ const SAMPLES: Texts = &[
     ("holding", "'WAITING'"),
     ("id_bytes", "8"),
     ("index", "event_outbox_keys"),
+    ("index_name", "'event_outbox_published_at'"),
     ("inner", "$inner$"),
     ("is_new", "{is_new_outbox}"),
     ("is_wanted", "{in_range}"),

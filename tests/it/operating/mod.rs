@@ -9,6 +9,7 @@ mod erasure;
 mod filters;
 mod following;
 mod groups;
+mod history;
 mod lag;
 mod library;
 mod names;

@@ -126,7 +126,7 @@ fn the_printed_sql_builds_each_index_in_a_transaction_of_its_own_and_accepts_con
         let transactions = "select count(distinct pg_class.xmin::text)
             from pg_class join pg_index on indexrelid = pg_class.oid
             where indrelid = 'event_outbox'::regclass and indpred is not null";
-        assert_eq!(number(&mut database.connect(), transactions), 8);
+        assert_eq!(number(&mut database.connect(), transactions), 9);
     }
 }
 

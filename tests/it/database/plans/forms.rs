@@ -19,6 +19,7 @@ const EXEMPT: Texts = &[
     ("check::update", "is only planned"),
     ("claim::begin", "is only planned"),
     ("durability::set_logged", "is only printed"),
+    ("init::index_if_small", "is meant to read the first rows"),
     ("inspect::explain", "is only planned"),
     ("partition::holding", "is only planned"),
     ("protect::no_new_samples", "changes only the catalog"),
@@ -62,7 +63,8 @@ const FORMS: &[(&str, Texts)] = &[
     ("operate::retry", &[("$statuses", "'{PUBLISHED}'"), PUBLISHED_IDS, OF_HISTORY]),
     ("operate::retry", &[("$statuses", "'{FAILED,DEAD}'"), ("$ids", "'{6071,6072,6171}'")]),
     ("status::backlog", &[("$rows_max", "20")]),
-    ("status::backlog", &[("$rows_max", "null")]),
+    ("status::backlog", &[("$rows_max", "20"), ("$ids", "null")]),
+    ("status::backlog", &[("$rows_max", "null"), ("$ids", "null")]),
 ];
 
 /// The values of parameters. The ids and keys are in the middle of the backlog. Any other parameter gets a value by its type.
@@ -154,7 +156,7 @@ fn facts_of(database: &Database, on_dead: OnDead) -> Facts {
 }
 
 fn is_of_a_claim(name: &str) -> bool {
-    ["claim", "order", "scheduled"].contains(&topic(name))
+    ["claim", "order", "scheduled"].contains(&topic(name)) && name != "scheduled::counted"
 }
 
 impl Form {

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 pub const PRIMARY_KEY: &str = "primary key";
 
 /// The words by which a header names an index, and the index's name in a `Scan`.
-const PHRASES: [(&str, &str); 11] = [
+const PHRASES: [(&str, &str); 12] = [
     ("primary key", PRIMARY_KEY),
     ("on event_id", "event_id"),
     ("the ids of unfinished rows", "unfinished"),
@@ -18,6 +18,7 @@ const PHRASES: [(&str, &str); 11] = [
     ("by due time", "due"),
     ("on expired_at", "expiring"),
     ("index of expired events", "expired"),
+    ("on published_at", "published_at"),
     ("of secret events", "secret"),
 ];
 

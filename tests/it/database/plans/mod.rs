@@ -22,8 +22,8 @@ const READ_THE_BACKLOG: [&str; 8] = [
     "flush::unpublished",
     "inspect::page",
     "scheduled::are_many",
+    "scheduled::counted",
     "status::backlog",
-    "status::backoff_end",
     "status::unfinished_counts",
     "table::bad_ids",
 ];
