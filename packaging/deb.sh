@@ -45,7 +45,7 @@ install -m 644 packaging/*.service packaging/*.timer "$root/usr/lib/systemd/syst
 install -m 640 packaging/outboxd.toml "$root/etc/outboxd/outboxd.toml"
 install -m 644 packaging/outboxd.cron "$doc/examples"
 # These files are needed to set up a relay, and a small system may leave out /usr/share/doc.
-install -D -m 644 -t "$root/usr/share/outboxd" packaging/roles.sql packaging/declare.py packaging/recommended.toml
+install -D -m 644 -t "$root/usr/share/outboxd" packaging/roles.sql packaging/recommended.toml
 
 # Installs a file of the manual, and whatever it links to.
 install_linked() {

@@ -42,7 +42,7 @@ for arch in ${ARCHS:-x86_64 aarch64}; do
     install -d "$folder/systemd"
     install -m 755 "$target/$triple/release/outboxd" "$folder"
     install -m 644 LICENSE-* packaging/outboxd.toml "$folder"
-    install -D -m 644 -t "$folder/share" packaging/roles.sql packaging/declare.py packaging/recommended.toml
+    install -D -m 644 -t "$folder/share" packaging/roles.sql packaging/recommended.toml
     install -m 644 packaging/*.service packaging/*.timer "$folder/systemd"
     python3 packaging/dist-licences.py "$triple" >"$folder/LICENSE-THIRD-PARTY"
 

@@ -252,7 +252,9 @@ begin
                 -- A consumer records the events that it has handled, and an audit reads those records.
                 (inbox, array[consumer], 'select, insert, delete, update (received_at)'),
                 (inbox_purged, array[consumer], 'select, insert, update'),
-                (inbox, array[relay, oncall], 'select'),
+                (inbox, array[relay], 'select'),
+                -- The people on call give an event up for a consumer by recording it there.
+                (inbox, array[oncall], 'select, insert'),
                 (inbox_purged, array[relay, oncall], 'select')
         ) as needs (relation, roles, privileges)
         cross join unnest(roles) as role

@@ -102,11 +102,45 @@ select date_part('epoch', max(received_before)) as purged from event_inbox_purge
 -- $consumer text
 -- $after text: the page begins after this event id
 -- $page_rows int8
-select event_id, date_part('epoch', received_at::timestamptz) as received
+select event_id, date_part('epoch', received_at::timestamptz) as received, {skip_reason} is not null as is_given_up
 from event_inbox
 where consumer = $consumer and event_id > $after
 order by event_id
 limit $page_rows
+
+-- part: skip_reason
+-- Yields why a person has given a row's event up, or null if the consumer has handled it. In an inbox without that column,
+-- the code replaces this part with null.
+skip_reason
+
+-- name: reasons
+-- Returns each of the given event ids that has a row of the consumer, with the row's `skip_reason`.
+-- Index: primary key. Locks: none.
+-- $consumer text
+-- $event_ids text[]
+select wanted.event_id, reason
+from unnest($event_ids) as wanted (event_id)
+cross join lateral (
+    select {skip_reason} as reason from event_inbox where consumer = $consumer and event_id = wanted.event_id limit 1
+) as found
+
+-- name: wait_for_handler
+-- Lets `give_up` wait this long for a consumer that is handling one of the events, and that may still commit.
+set local lock_timeout = '5s'
+
+-- name: give_up
+-- Records events as given up, and returns their ids. An event that has a row already is left out.
+-- Index: primary key. Locks: the new rows. The statement waits for a transaction that is inserting the same row.
+-- $consumer text
+-- $event_ids text[]
+-- $reason text
+with inserted as (
+    insert into event_inbox (consumer, event_id, skip_reason)
+    select $consumer, event_id, $reason from unnest($event_ids) as event_id order by event_id
+    on conflict do nothing
+    returning event_id
+)
+select array(select event_id::text from inserted) as ids
 
 -- name: handled
 -- Returns each of the given event ids that the consumer has handled, and when it has, in seconds since 1970.
@@ -149,27 +183,39 @@ consumers (name, number) as (
 )
 
 -- name: access
--- Returns whether the inbox and the table of its cutoff exist, and whether row security applies to the role on the inbox.
+-- Returns whether the inbox and the table of its cutoff exist, whether the role may read a column skip_reason, and whether
+-- row security applies to the role on the inbox.
 -- Reads the catalog only.
 select
     inbox is not null as has_inbox,
     to_regclass('event_inbox_purged') is not null as has_cutoff,
+    exists (
+        select
+        from pg_attribute
+        where attrelid = inbox and attname = 'skip_reason' and not attisdropped and has_column_privilege(attrelid, attnum, 'select')
+    ) as has_skip_reason,
     coalesce(row_security_active(inbox), false) as has_row_security
 from to_regclass('event_inbox') as inbox
 
 -- name: records
--- Lists the first consumers by name, each with the time at which it has handled an event, or null. Each row also has the
--- inbox's cutoff, which {cutoff} yields.
+-- Lists the first consumers by name and those in $named, each with the time at which it has handled an event, or null. Only
+-- the first consumers have a number. Each row also has the inbox's cutoff, which {cutoff} yields.
 -- Index: primary key, with two look-ups for each consumer, however many rows it has. Locks: none.
 -- $event_id text
+-- $named text[]
 with recursive {first_consumers}
-select name::text, {time receipt.received_at} as handled_at, {age receipt.received_at} as handled_age,
+select name, number, {time receipt.received_at} as handled_at, {age receipt.received_at} as handled_age, reason,
     {time purged.cutoff} as cutoff, {age purged.cutoff} as cutoff_age
-from consumers
+from (
+    select name, min(number) as number
+    from (select name::text, number from consumers where name is not null union all select unnest($named), null) as both_kinds
+    group by name
+) as listed
 cross join (select ({cutoff})::timestamptz as cutoff) as purged
-left join lateral (select received_at from event_inbox where consumer = name and event_id = $event_id limit 1) as receipt on true
-where name is not null
-order by number
+left join lateral (
+    select received_at, {skip_reason} as reason from event_inbox where consumer = name and event_id = $event_id limit 1
+) as receipt on true
+order by name
 
 -- name: cutoff
 -- Yields the time up to which the inbox was purged, for `records`. Locks: none.

@@ -59,9 +59,12 @@ const AGE_MAX: Duration = Duration::from_secs(365_250 * 24 * 60 * 60);
 const TABLES: [(&str, &str); 2] =
     [("event_inbox", schema!("0005_inbox")), ("event_inbox_purged", schema!("0010_inbox_purged"))];
 
+const SKIP_REASON: &str = schema!("0030_skip_reason");
+
 /// Returns the SQL that [`init_with`] runs to create the inbox's tables, and to make a plain `drop table` of them fail.
 pub fn schema_sql() -> &'static str {
-    static SQL: LazyLock<String> = LazyLock::new(|| [tables_sql(), guards_sql()].join("\n"));
+    static SQL: LazyLock<String> =
+        LazyLock::new(|| [tables_sql(), SKIP_REASON.into(), guards_sql()].join("\n"));
     &SQL
 }
 
@@ -83,7 +86,7 @@ fn table(name: &str) -> TableName {
 /// at the same time.
 ///
 /// Each table gets a function that depends on it, so that a generated migration cannot drop the table. If the tables
-/// exist and the role may not add those functions, the call only logs a warning.
+/// exist and the role may not add those functions, or the column `skip_reason`, the call only logs a warning.
 ///
 /// # Errors
 /// Fails if the database cannot be reached or returns an error.
@@ -102,16 +105,24 @@ pub(crate) fn init(database: &Database) -> Result<()> {
     run("creating the inbox", tables_sql())?;
 
     // Consumers that share an inbox may each run this with a role of their own, and only one of them owns the tables.
-    match run("keeping migrations from dropping the inbox", guards_sql()) {
-        Err(error) if matches!(error.kind(), Kind::Denied(_)) => {
-            let init = ShellCommand::new("outboxd init --inbox");
-            let text =
-                "nothing keeps a generated migration from dropping the inbox, which this role does not own";
-            Finding::warning("table", text, Remedy::step("as the inbox's owner, run:", init)).log();
-            Ok(())
+    for (what, statements, lack) in [
+        (
+            "keeping migrations from dropping the inbox",
+            guards_sql(),
+            "nothing keeps a generated migration from dropping",
+        ),
+        ("adding the column skip_reason to the inbox", SKIP_REASON.into(), "skip --consumer cannot write to"),
+    ] {
+        match run(what, statements) {
+            Err(error) if matches!(error.kind(), Kind::Denied(_)) => {
+                let text = format!("{lack} the inbox, which this role does not own");
+                let init = ShellCommand::new("outboxd init --inbox");
+                Finding::warning("table", text, Remedy::step("as the inbox's owner, run:", init)).log();
+            }
+            done => done?,
         }
-        guarded => guarded,
     }
+    Ok(())
 }
 
 /// Returns true if `consumer` has not handled this event before, and then records the event as handled in the caller's

@@ -1,15 +1,16 @@
 //! What does `outboxd alerts` read, and how long does it take, beside a long history, a large backlog or many queues?
 
 use crate::floor;
-use crate::harness::AmqpValue;
+use crate::harness::{AmqpValue, Proc};
 use crate::process::Run;
 use crate::rounds::{Rounds, scaled};
 use crate::table::{Table, count, number, spread};
-use crate::world::{Events, World};
+use crate::world::{Events, QUEUE, World, binary, delayed, write_file};
 
 const ROUNDS: usize = 5;
 const QUEUES: usize = 50;
 const SIZES: [usize; 2] = [100_000, 1_000_000];
+const FAR_MS: u64 = 50;
 
 type Shape = fn(Events) -> Events;
 
@@ -43,7 +44,7 @@ pub fn measure(world: &World) -> Vec<Table> {
         });
         floor::at_most("the pages at ten times the size, as a ratio", more / fewer, 1.5);
     }
-    vec![table, with_queues(world)]
+    vec![table, with_queues(world), with_consumers(world)]
 }
 
 /// An empty queue without a consumer raises no alert, so each run exits with 0.
@@ -68,5 +69,52 @@ fn with_queues(world: &World) -> Table {
         floor::at_most("the added time", added.median(), 1000.0);
         queues.iter().for_each(|queue| broker.delete_queue(queue));
     }
+    table
+}
+
+/// The consumers have handled every event, so each run exits with 0.
+fn with_consumers(world: &World) -> Table {
+    let events = scaled(1_000_000);
+    Run::of(world.outboxd(&["init", "--inbox"]), 0);
+    world.empty();
+    world.execute(&format!(
+        "truncate event_inbox;
+         insert into event_outbox (event_id, event_type, payload, status, created_at, published_at)
+         select lpad(n::text, 26, '0'), 'order.' || n % 10, repeat(md5(n::text), 16), 'PUBLISHED', time, time
+         from generate_series(1, {events}) as n, lateral (select now() - ({events} - n) * interval '5 ms') as at (time);
+         insert into event_inbox
+         select '{QUEUE}.' || n, event_id, published_at from event_outbox, generate_series(1, 3) as n"
+    ));
+    world.execute("vacuum analyze");
+    let mut queues = String::new();
+    for number in 1..=3 {
+        world.servers.broker().declare_queue(&format!("{QUEUE}.{number}"), &[]);
+        queues += &format!(
+            "[[queue]]\nname = '{QUEUE}.{number}'\ndeclare = false
+             bindings = [{{ exchange = 'amq.topic', routing_key = 'order.#' }}]\n"
+        );
+    }
+
+    let mut table = Table::new(
+        &format!(
+            "One run beside {} events, which were published at 200 a second, in {ROUNDS} rounds. Three consumers have handled each event.",
+            count(events)
+        ),
+        &["the configuration has", "time, ms", "round trips to the database"],
+    );
+    let [without, with] = [("no `[[queue]]`", ""), ("three", &queues)].map(|(label, queues)| {
+        let file = write_file("alerts.toml", &format!("exchange = 'amq.topic'\n{queues}"));
+        let [near, far] = [0, FAR_MS].map(|distance_ms| {
+            let (url, _proxy) = delayed(&world.database.url, distance_ms);
+            let variables = [("DATABASE_URL", url.as_str()), ("AMQP_URL", world.servers.amqp_url())];
+            let start = || Proc::spawn(binary(), &["alerts", "--config", file.to_str().unwrap()], &variables);
+            Rounds((0..scaled(ROUNDS)).map(|_| Run::of(start(), 0).seconds * 1000.0).collect())
+        });
+        let trips = (far.minus(&near).median() / FAR_MS as f64).round();
+        table.row(label, &[spread(&near), trips.to_string()]);
+        floor::at_most("the time", near.median(), 500.0);
+        trips
+    });
+    floor::at_most("the round trips that the queues add", with - without, 6.0);
     table
 }

@@ -41,7 +41,8 @@ fn by_size(world: &World) -> Table {
         let events = Events::new(events).published();
         world.fill(&events);
         handle_four_in_five(world);
-        let audit = Run::of(world.outboxd(&["audit", "--consumer", "billing", "--json"]), MISSING);
+        let audit =
+            Run::of(world.outboxd(&["audit", "--consumer", "billing", "--type", QUEUE, "--json"]), MISSING);
         let ids = write_file("audit.json", &audit.stdout);
         let replay = Run::of(world.outboxd(&["replay", "--to", QUEUE, "--ids", ids.to_str().unwrap()]), 0);
         world.expect_messages(events.count / 5);
@@ -68,7 +69,9 @@ fn from_afar(world: &World) -> Table {
         world.expect_messages(events.count);
         world.execute("vacuum analyze event_outbox");
         handle_four_in_five(world);
-        audits.0.push(seconds("audit --consumer billing --grace 0s --json", MISSING));
+        audits
+            .0
+            .push(seconds(&format!("audit --consumer billing --type {QUEUE} --grace 0s --json"), MISSING));
         world.new_queue("classic");
         replays.0.push(seconds(&format!("replay --to {QUEUE} --type {QUEUE}"), 0));
         world.expect_messages(events.count);

@@ -1,13 +1,10 @@
-//! Infers from a consumer's handled events since when events reach the consumer. Unless an operator's flags say which
-//! events those are, it infers that too. This file does no I/O. Times are seconds since 1970 on the clock of the
-//! outbox's database.
+//! Judges an event that is not in a consumer's inbox, by the time from which the inbox can show a loss. This file does
+//! no I/O. Times are seconds since 1970 on the clock of the outbox's database.
 //!
 //! An event that is wrongly reported as missing would be replayed to a consumer that should not get it. So a doubtful
-//! event counts as "not known" or "other". If only a guess keeps it from counting as missing, it is also undecided.
+//! event is never missing.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
-
-use super::flags::Flags;
+use super::expected::{Expectation, Expected};
 use crate::message::Address;
 
 /// Claims commit concurrently, so an event may be marked PUBLISHED up to this many seconds before an event that was
@@ -20,9 +17,6 @@ pub(super) const KEPT_SECONDS: f64 = 24.0 * 3600.0;
 
 /// An inbox row may seem this much older than its event, if a writer's clock or time zone is wrong.
 const CLOCK_ERROR_SECONDS: f64 = 24.0 * 3600.0;
-
-/// The audit remembers at most this many combinations of event type and destination.
-pub(super) const DESTINATIONS_MAX: usize = 100_000;
 
 /// Where and when a row was published.
 #[derive(Debug, Default)]
@@ -44,25 +38,23 @@ pub(super) struct Publication {
     pub(super) published: f64,
 }
 
-/// Says whether a consumer should have got an event.
+/// The reason why an event is not in the inbox, as far as it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Expected {
-    Yes,
-    No,
-    /// Only the bindings of the consumer's queue could tell.
-    Maybe,
-    /// The event went to a single queue, which is not the consumer's if another consumer has handled the event.
-    UnlessAnotherHasIt,
+pub(super) enum Unhandled {
+    /// The event was not meant for the consumer, or the inbox could not show a loss anyway.
+    ForOthers,
+    /// The event is missing if it has reached the consumer, which the operator's flags do not say.
+    DestinationInDoubt,
+    /// A recorded purge may have deleted the event's row.
+    BeforeCutoff,
+    /// The event is older than the consumer's first, so the queue may not have been bound yet.
+    BeforeStart,
+    /// The event is older than the inbox's oldest row, so a purge without a record may have deleted its row.
+    MaybePurged,
+    Missing,
 }
 
-/// The event type and the destination under which the audit groups events.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct Group {
-    event_type: String,
-    destination: Address,
-}
-
-/// The earliest event in a group of handled events. The consumer's queue must have been bound when this event was
+/// The earliest of the handled events. The consumer's queue must have been bound when this event was
 /// published, however long the event then waited in the queue.
 #[derive(Debug, Clone, Copy)]
 struct First {
@@ -71,13 +63,10 @@ struct First {
     received: f64,
 }
 
-/// The facts from which the audit decides whether a consumer should have received an event. They come from the
-/// operator's filters and from the consumer's inbox.
+/// The facts from which the audit decides whether a consumer should have received an event.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
-    consumer: String,
-    /// With flags, nothing is inferred from the types and destinations of the handled events.
-    pub(super) flags: Option<Flags>,
+    pub(super) expectation: Expectation,
     /// The audit assumes that no unrecorded purge deleted inbox rows newer than this time. This is `None` if the
     /// operator has set the start with `--since`.
     kept_since: Option<f64>,
@@ -86,17 +75,6 @@ pub(super) struct Evidence {
     /// Inbox rows from before this time were purged.
     pub(super) purged: Option<f64>,
     first: Option<First>,
-    first_of: HashMap<Group, First>,
-    destinations: HashSet<Address>,
-}
-
-impl Group {
-    /// The type is removed from the routing key, so that `eu.order.paid` and `eu.order.refunded` count as the same
-    /// destination.
-    fn of(Publication { event_type, destination, .. }: &Publication) -> Self {
-        let routing_key = destination.routing_key.replace(event_type, "\0");
-        Self { event_type: event_type.clone(), destination: Address { routing_key, ..destination.clone() } }
-    }
 }
 
 impl First {
@@ -120,53 +98,33 @@ impl First {
 }
 
 impl Evidence {
-    pub(super) fn new(consumer: &str, flags: Option<Flags>, kept_since: Option<f64>) -> Self {
-        Self { consumer: consumer.into(), flags, kept_since, oldest: f64::INFINITY, ..Self::default() }
+    pub(super) fn new(expectation: Expectation, kept_since: Option<f64>) -> Self {
+        Self { expectation, kept_since, oldest: f64::INFINITY, ..Self::default() }
     }
 
-    /// Records a handled event. Returns false once there are more than [`DESTINATIONS_MAX`] combinations of type and
-    /// destination.
-    pub(super) fn add(&mut self, event: &Publication, received: f64) -> bool {
+    /// Records a handled event.
+    pub(super) fn add(&mut self, event: &Publication, received: f64) {
         // `retry` can publish an event again after it was received, so the earlier of the two times is used.
         let new = First { id: event.id, published: event.published.min(received), received };
         self.first = Some(self.first.map_or(new, |first| first.earlier(new)));
-        if self.flags.is_none() {
-            self.destinations.insert(event.destination.clone());
-            self.first_of
-                .entry(Group::of(event))
-                .and_modify(|first| *first = first.earlier(new))
-                .or_insert(new);
-        }
-        self.first_of.len() <= DESTINATIONS_MAX
     }
 
-    /// Returns the event types that the consumer has handled, or `None` if none of its handled events is still in the
-    /// outbox.
-    pub(super) fn handled_types(&self) -> Option<BTreeSet<String>> {
-        self.first.is_some().then(|| self.first_of.keys().map(|group| group.event_type.clone()).collect())
-    }
-
-    /// Says whether the consumer should have got an event that the audit has selected.
-    pub(super) fn expects(&self, event: &Publication) -> Expected {
-        if let Some(flags) = &self.flags {
-            return flags.expects(event);
+    pub(super) fn judge(&self, event: &Publication) -> Unhandled {
+        let expected = self.expectation.expects(event);
+        let has_begun =
+            expected == Expected::BySince || self.kept_since.is_none() || self.follows_start(event);
+        let may_be_purged =
+            self.kept_since.is_some_and(|since| earliest_arrival(event) < self.oldest.min(since));
+        match expected {
+            Expected::Maybe | Expected::UnlessAnotherHasIt if has_begun && self.follows_purge(event) => {
+                Unhandled::DestinationInDoubt
+            }
+            Expected::Maybe | Expected::UnlessAnotherHasIt | Expected::No => Unhandled::ForOthers,
+            _ if !self.follows_purge(event) => Unhandled::BeforeCutoff,
+            _ if !has_begun => Unhandled::BeforeStart,
+            _ if may_be_purged => Unhandled::MaybePurged,
+            _ => Unhandled::Missing,
         }
-        let is_for_another_queue = event.goes_to_one_queue
-            && event.destination.routing_key != self.consumer
-            && !self.destinations.contains(&event.destination);
-        if is_for_another_queue {
-            Expected::No
-        } else if self.first_of.contains_key(&Group::of(event)) {
-            Expected::Yes
-        } else {
-            Expected::Maybe
-        }
-    }
-
-    /// Returns whether an unhandled event would be missing if the consumer's queue was bound for it. The inbox cannot
-    /// show that: a type or a routing key whose events were all lost looks like one that is meant for others.
-    pub(super) fn is_missing_if_bound(&self, event: &Publication) -> bool {
-        self.follows_purge(event) && (self.kept_since.is_none() || self.follows_start(event))
     }
 
     /// Returns whether the event was published after the consumer's first event, or after its first inbox row.
@@ -174,55 +132,22 @@ impl Evidence {
         self.first.is_some_and(|first| first.precedes(event)) || event.published >= self.oldest
     }
 
+    /// Returns the time of that beginning, or `None` if the consumer has handled no event.
+    pub(super) fn start(&self) -> Option<f64> {
+        Some(self.first.map_or(self.oldest, |first| first.published.min(self.oldest)))
+            .filter(|time| time.is_finite())
+    }
+
     fn follows_purge(&self, event: &Publication) -> bool {
         // A consumer may handle an event before it is marked PUBLISHED, but not before it is due.
         self.purged.is_none_or(|purged| event.due.min(event.published) >= purged)
     }
 
-    /// Returns whether the event was written before the inbox's cutoff. If it was due after the cutoff, it is probably
-    /// a reminder, but it may also have been handled before the cutoff, and been retried since.
-    pub(super) fn predates_purge(&self, event: &Publication) -> bool {
-        self.purged.is_some_and(|purged| event.created < purged)
-    }
-
-    /// Returns whether a handled event of the same type and destination was published before this event, or together
-    /// with it.
-    pub(super) fn proves(&self, event: &Publication) -> bool {
-        let follows_first = self.first.is_some_and(|first| first.precedes(event));
-        let own = self.first_of.get(&Group::of(event));
-        own.is_some_and(|own| own.precedes(event) || (follows_first && event.published == own.published))
-    }
-
-    fn was_bound(&self, event: &Publication) -> bool {
-        if self.flags.is_some() {
-            return self.follows_start(event);
-        }
-        let follows_first = self.first.is_some_and(|first| first.precedes(event));
-        // Suppose that the consumer missed a series of events, and retention has deleted all earlier ones from the
-        // outbox. The first events that were handled after the gap then count as proof that the queue was bound.
-        let ends_gap = match (self.first, self.first_of.get(&Group::of(event))) {
-            (Some(first), Some(own)) => own.published <= first.published + SETTLE_SECONDS,
-            _ => false,
-        };
-        self.proves(event) || (ends_gap && !follows_first && event.published >= self.oldest)
-    }
-
-    /// Returns whether the event was published after the consumer's queue was bound, and after every recorded purge of
-    /// the inbox.
-    fn reaches(&self, event: &Publication) -> bool {
-        self.follows_purge(event) && (self.kept_since.is_none() || self.was_bound(event))
-    }
-
-    /// Returns whether the inbox would still have a row for this event if the consumer had handled it.
-    pub(super) fn covers(&self, event: &Publication) -> bool {
-        self.reaches(event)
-            && self.kept_since.is_none_or(|since| earliest_arrival(event) >= self.oldest.min(since))
-    }
-
-    /// Returns whether the event may predate the inbox's oldest row. The audit then cannot tell whether the event was
-    /// never handled, or an unrecorded purge deleted its inbox row.
-    pub(super) fn may_predate_inbox(&self, event: &Publication) -> bool {
-        self.reaches(event) && earliest_arrival(event) < self.oldest
+    /// Returns whether a missing event may have been handled all the same. It is older than the inbox's oldest row, or
+    /// was written before the cutoff. Such an event is probably a reminder, but it may also have been handled and
+    /// retried.
+    pub(super) fn may_have_had_row(&self, event: &Publication) -> bool {
+        earliest_arrival(event) < self.oldest || self.purged.is_some_and(|purged| event.created < purged)
     }
 
     /// Returns the approximate time from which the inbox shows whether an event was handled.
@@ -258,50 +183,61 @@ fn earliest_arrival(event: &Publication) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::audit::Audit;
 
     fn event(id: i64, created: f64, published: f64) -> Publication {
-        Publication { id, created, due: created, published, ..Publication::default() }
+        Publication {
+            id,
+            created,
+            due: created,
+            published,
+            is_routed_by_type: true,
+            ..Publication::default()
+        }
     }
 
     /// Returns evidence with one handled event: row 10, published at `published` and received at time 1000.
     fn evidence(published: f64, kept_since: f64) -> Evidence {
-        let mut evidence = Evidence { oldest: 1000.0, ..Evidence::new("billing", None, Some(kept_since)) };
+        let mut evidence =
+            Evidence { oldest: 1000.0, ..Evidence::new(Expectation::default(), Some(kept_since)) };
         evidence.add(&event(10, 0.0, published), 1000.0);
         evidence
     }
 
     #[test]
-    fn the_inbox_does_not_cover_an_event_that_may_be_older_than_its_oldest_row() {
-        let evidence = evidence(1001.0, 5000.0);
+    fn an_event_that_may_be_older_than_the_oldest_inbox_row_may_have_been_purged() {
+        use Unhandled::{MaybePurged, Missing};
         for (created, published, expected) in
-            [(999.0, 1001.0, false), (1000.0, 1001.0, true), (0.0, 1060.0, true)]
+            [(999.0, 1001.0, MaybePurged), (1000.0, 1001.0, Missing), (0.0, 1060.0, Missing)]
         {
-            let event = event(11, created, published);
-            assert_eq!(
-                (evidence.covers(&event), evidence.may_predate_inbox(&event)),
-                (expected, !expected),
-                "{event:?}"
-            );
+            assert_eq!(evidence(1001.0, 5000.0).judge(&event(11, created, published)), expected, "{created}");
         }
     }
 
     #[test]
-    fn the_inbox_covers_only_events_after_the_first_handled_event_and_the_last_purge() {
+    fn only_an_event_after_the_first_handled_event_and_the_last_purge_is_missing() {
+        use Unhandled::{BeforeCutoff, BeforeStart, DestinationInDoubt, ForOthers, Missing};
+        let in_doubt = |event| Publication {
+            is_routed_by_type: false,
+            destination: Address { exchange: "orders".into(), routing_key: String::new() },
+            ..event
+        };
         for (purged, event, expected) in [
-            (None, event(11, 0.0, 500.0), true),
-            (None, event(9, 0.0, 500.0), false),
-            (None, event(9, 0.0, 501.0), true),
-            (None, event(11, 0.0, 499.0), true),
+            (None, event(11, 0.0, 500.0), Missing),
+            (None, event(9, 0.0, 500.0), BeforeStart),
+            (None, event(9, 0.0, 501.0), Missing),
+            (None, event(11, 0.0, 499.0), Missing),
             // Row 11 was published long before row 10, as happens if row 10 was scheduled. Its higher id proves
             // nothing.
-            (None, event(11, 0.0, 100.0), false),
-            (Some(900.0), event(11, 899.0, 1001.0), false),
-            (Some(900.0), event(11, 900.0, 901.0), true),
-            (Some(900.0), Publication { due: 900.0, ..event(11, 0.0, 1001.0) }, true),
-            (Some(900.0), Publication { due: 899.0, ..event(11, 0.0, 1001.0) }, false),
+            (None, event(11, 0.0, 100.0), BeforeStart),
+            (Some(900.0), event(11, 899.0, 1001.0), BeforeCutoff),
+            (Some(900.0), event(11, 900.0, 901.0), Missing),
+            (Some(900.0), Publication { due: 900.0, ..event(11, 0.0, 1001.0) }, Missing),
+            (Some(900.0), Publication { due: 899.0, ..event(11, 0.0, 1001.0) }, BeforeCutoff),
+            (None, in_doubt(event(11, 0.0, 500.0)), DestinationInDoubt),
+            (None, in_doubt(event(9, 0.0, 500.0)), ForOthers),
+            (Some(900.0), in_doubt(event(11, 0.0, 1001.0)), ForOthers),
         ] {
-            assert_eq!(Evidence { purged, ..evidence(500.0, 0.0) }.covers(&event), expected, "{event:?}");
+            assert_eq!(Evidence { purged, ..evidence(500.0, 0.0) }.judge(&event), expected, "{event:?}");
         }
     }
 
@@ -318,87 +254,6 @@ mod tests {
             for earlier in [first(old).earlier(first(new)), first(new).earlier(first(old))] {
                 assert_eq!((earlier.id, earlier.received), expected, "{case}");
             }
-        }
-    }
-
-    /// Returns an event that was published as soon as it was created.
-    fn typed(event_type: &str, id: i64, published: f64) -> Publication {
-        Publication { event_type: event_type.into(), ..event(id, published, published) }
-    }
-
-    /// Returns evidence without a handled event. The flag is `--routing-key '#'`, which matches every event.
-    fn filtered(has_flags: bool) -> Evidence {
-        let audit =
-            Audit { routing_keys: Vec::from_iter(has_flags.then(|| "#".into())), ..Audit::new("billing") };
-        Evidence { oldest: 300.0, ..Evidence::new("billing", Flags::of(&audit), Some(0.0)) }
-    }
-
-    #[test]
-    fn without_flags_only_the_handled_types_and_destinations_are_expected() {
-        use Expected::{Maybe, No, Yes};
-        let sent_to = |exchange: &str, event_type| Publication {
-            destination: Address { exchange: exchange.into(), routing_key: format!("eu.{event_type}") },
-            ..typed(event_type, 1, 500.0)
-        };
-        let events = [
-            sent_to("shop", "paid"),
-            sent_to("shop", "refunded"),
-            sent_to("other", "paid"),
-            Publication { goes_to_one_queue: true, ..sent_to("", "made") },
-        ];
-        let mut evidence = filtered(false);
-        assert_eq!(evidence.handled_types(), None);
-        assert!(evidence.add(&events[0], 500.0));
-        assert_eq!(evidence.handled_types(), Some(BTreeSet::from(["paid".into()])));
-        assert_eq!(events.each_ref().map(|event| evidence.expects(event)), [Yes, Maybe, Maybe, No]);
-    }
-
-    #[test]
-    fn an_event_of_a_new_type_may_be_missing_if_the_inbox_reaches_back_to_it() {
-        let with_handled = |mut evidence: Evidence| {
-            evidence.add(&typed("a", 10, 500.0), 500.0);
-            evidence
-        };
-        let plain = || with_handled(filtered(false));
-        let at = |published| typed("b", 5, published);
-        for (case, evidence, event, expected) in [
-            ("before a purge", Evidence { purged: Some(700.0), ..plain() }, at(600.0), false),
-            ("after the oldest inbox row", plain(), at(400.0), true),
-            ("before the oldest inbox row", plain(), at(200.0), false),
-            ("after the first handled event", Evidence { oldest: 700.0, ..plain() }, at(600.0), true),
-            ("the operator has named the start", Evidence { kept_since: None, ..plain() }, at(200.0), true),
-        ] {
-            assert_eq!(evidence.is_missing_if_bound(&event), expected, "{case}");
-        }
-    }
-
-    #[test]
-    fn the_binding_of_each_type_needs_its_own_proof_unless_the_operator_has_given_a_filter() {
-        let with_handled = |mut evidence: Evidence| {
-            for (event_type, id, published) in
-                [("first", 10, 500.0), ("soon", 12, 550.0), ("late", 20, 800.0)]
-            {
-                evidence.add(&typed(event_type, id, published), published);
-            }
-            evidence
-        };
-        let all = [filtered(false), filtered(true)].map(with_handled);
-        for (event, without_filter, with_filter) in [
-            (typed("late", 21, 810.0), true, true),
-            (typed("late", 19, 800.0), true, true),
-            (typed("late", 15, 600.0), false, true),
-            (typed("never", 30, 900.0), false, true),
-            (typed("soon", 11, 520.0), false, true),
-            // The next three events were published before the first handled event (at 500), but after the inbox's
-            // oldest row was written (at 300).
-            (typed("first", 5, 400.0), true, true),
-            (typed("soon", 5, 400.0), true, true),
-            (typed("late", 5, 400.0), false, true),
-            // This event was published before the inbox's oldest row was written.
-            (typed("first", 5, 200.0), false, false),
-        ] {
-            let bound = all.each_ref().map(|evidence| evidence.was_bound(&event));
-            assert_eq!(bound, [without_filter, with_filter], "{event:?}");
         }
     }
 }

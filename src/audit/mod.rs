@@ -1,8 +1,11 @@
 //! The audit compares the PUBLISHED events with a consumer's inbox, page by page. It never writes to either table.
-//! `records.rs` asks the other way round, for one event and all consumers.
+//! `records.rs` asks the other way round, for one event and all consumers, and `lag.rs` judges a sample for an alert.
+//! Only `give_up.rs` writes, and only to an inbox.
 
 mod evidence;
-mod flags;
+mod expected;
+pub(crate) mod give_up;
+mod lag;
 mod overtaken;
 mod reader;
 mod records;
@@ -19,19 +22,24 @@ use crate::outbox::operate::filter::Filter;
 use crate::outbox::operate::published::{self, Span, id_range};
 use crate::outbox::sql::seconds;
 use crate::outbox::table::row_security;
-use evidence::{DESTINATIONS_MAX, Evidence, Expected, Publication};
+use evidence::{Evidence, Publication, Unhandled};
+use expected::{Expectation, Expected};
 use overtaken::Gaps;
 use reader::{InboxReader, report_hidden};
 use rows::PublishedRow;
 use survey::survey;
 
+pub(crate) use lag::{Lag, LateQueue, lag};
 pub(crate) use overtaken::OvertakenKeys;
-pub(crate) use records::{Records, records};
+pub(crate) use records::{InboxRow, Record, Records, Wanted, records};
 
 const WHAT: &str = "auditing events";
 
 /// An audit keeps at most this many examples of the type and routing key of undecided events.
 const EXAMPLES: usize = 3;
+
+/// An audit lists at most this many types of the handled events.
+const TYPES_MAX: usize = 1_000;
 
 /// The caller is given at most this many missing events at a time.
 const MISSING_MAX: usize = 1_000;
@@ -46,19 +54,25 @@ const TIME_MAX: f64 = 253_402_300_799.0;
 pub struct Audit {
     /// The consumer's name, as it passes it to [`first_time`](crate::inbox::first_time).
     pub consumer: String,
-    /// Selects the events that the consumer should have received. If neither event types nor routing keys are named,
-    /// the audit infers them from all events that the consumer has handled. Otherwise `published_since` spares it the
-    /// older rows of both tables. The filter's statuses are ignored.
+    /// Narrows the audit. If the settings have no [queue](crate::config::NewQueue) of the consumer, the filter must
+    /// name the consumer's event types, unless `routing_keys` are given. `published_since` spares the audit the older
+    /// rows of both tables, and also makes it expect the events before the consumer's first. The filter's statuses are
+    /// ignored.
     pub filter: Filter,
     /// The routing keys that the consumer should receive; `*` matches any text, and `#` any number of words. Without
-    /// them, an unhandled event is [undecided](Audited::undecided) if its type does not decide where it goes. An
-    /// event's routing key comes from the routes, so give [`Outbox::with`] the relay's settings.
+    /// them or a queue, an unhandled event is [undecided](Audited::undecided) if its type does not decide where it
+    /// goes. An event's routing key comes from the routes, so give [`Outbox::with`] the relay's settings.
     pub routing_keys: Vec<String>,
     /// The inbox's database, if it is not the outbox's. Its `table` is ignored.
     pub(crate) inbox: Option<Database>,
     /// An unhandled event that was published this recently counts as on its way, not as missing. The default is one
     /// minute.
     pub grace: Duration,
+    /// If this is true, the `max_wait` of an event's queue takes the place of `grace`.
+    pub(crate) waits_as_queues_say: bool,
+    /// This is true in an audit of all consumers. Its period is not chosen for this consumer, so it only narrows the
+    /// audit.
+    pub(crate) is_one_of_all: bool,
     /// If set, only rows with a higher id are checked. To continue an audit that ended early, set this to its
     /// [`Audited::next_after`].
     pub after: Option<i64>,
@@ -81,12 +95,12 @@ pub struct Audited {
     /// The number of events that are not in the inbox yet, but were published within [`Audit::grace`].
     pub on_their_way: u64,
     /// The number of events that the audit cannot judge. Such an event is not in the inbox, but is older than
-    /// [`known_since`](Self::known_since) or than the first handled event of its type and destination. Events whose id
+    /// [`known_since`](Self::known_since) or than the consumer's first event. Events whose id
     /// or time cannot be read count here too, and so do those whose inbox row is over a day older than they are.
     pub not_known: u64,
     /// The number of events that were not checked, because nothing shows that they were meant for this consumer.
     pub other: u64,
-    /// The number of events in `other` and `not_known` that are missing if the consumer's queue was bound for them.
+    /// The number of events in `other` that are missing if the consumer's queue was bound for them.
     pub(crate) maybe_expected: u64,
     pub(crate) maybe_expected_examples: BTreeSet<String>,
     /// The number of events in `not_known` whose id or time cannot be read, and the first of their rows.
@@ -95,9 +109,10 @@ pub struct Audited {
     /// The number of events in `not_known` that have the id of an earlier, handled event, and the first of their rows.
     pub(crate) reused: u64,
     pub(crate) first_reused: Option<i64>,
-    /// The number of missing events with no earlier handled event of their type and destination. The consumer's queue
-    /// may not have been bound yet when they were published. Only an audit that infers the types counts these.
-    pub(crate) unproven: u64,
+    /// The number of events in `not_known` that reach a queue of the consumer today, but precede its first event.
+    pub(crate) before_start: u64,
+    /// A time after the last of those, from which the consumer has got its events. It is in seconds since 1970.
+    pub(crate) start: f64,
     /// The number of missing events that may have been handled, if a purge has deleted their inbox rows. They are older
     /// than the inbox's oldest row, or were written before the inbox's cutoff and were due after it.
     pub maybe_purged: u64,
@@ -147,12 +162,15 @@ impl Audit {
             routing_keys: Vec::new(),
             inbox: None,
             grace: Duration::from_secs(60),
+            waits_as_queues_say: false,
+            is_one_of_all: false,
             after: None,
             limit: None,
         }
     }
 
-    /// Looks for the inbox in the database of these settings, instead of the outbox's database.
+    /// Looks for the inbox in the database of these settings, instead of the outbox's database or that of the queue's
+    /// `inbox_url_file`.
     #[must_use]
     pub fn with_inbox(self, settings: &Settings) -> Self {
         Self { inbox: Some(settings.database.clone()), ..self }
@@ -166,9 +184,22 @@ impl Audit {
         self.filter.selection(self.consumer.bytes().chain(after).chain(keys))
     }
 
-    fn refusal(&self, handled: &str, flags: &str) -> Error {
-        Error::new(Kind::Configuration, format!("consumer {:?} has handled {handled}", self.consumer))
-            .with_remedy(format!("use {flags} to select the events that this consumer should receive"))
+    /// Returns the error for an audit that cannot know which events to expect.
+    fn lacks_expectation(&self) -> Error {
+        let what = format!("nothing says which events consumer {:?} should get", self.consumer);
+        let remedy = format!(
+            "name the relay's configuration with --config, and give it the consumer's queue, as in: [[queue]] \
+             name = {:?} bindings = [{{ exchange = \"EXCHANGE\", routing_key = \"KEY\" }}], on three lines \
+             (docs/queues.md); or select the events with --type or --routing-key",
+            self.consumer
+        );
+        Error::new(Kind::Configuration, what).with_remedy(remedy)
+    }
+
+    /// Returns whether an unhandled event was published so recently that it may still be on its way.
+    fn is_in_grace(&self, event: &Publication, expectation: &Expectation, began: f64) -> bool {
+        let of_queues = if self.waits_as_queues_say { expectation.max_wait(event) } else { None };
+        event.published > began - seconds(of_queues.unwrap_or(self.grace))
     }
 }
 
@@ -178,12 +209,12 @@ impl Audited {
         self.handled + self.missing + self.on_their_way + self.not_known
     }
 
-    /// Returns the number of events in `other` and `not_known` that may be missing. The inbox reaches back to them, but
-    /// only the queue's bindings could tell whether they were meant for it, or they cannot be read, or they have the id
-    /// of an earlier event, or they are [`maybe_missing`](Self::maybe_missing). An audit that names the types and the
-    /// routing keys needs no guess.
+    /// Returns the number of events in `other` and `not_known` that may be missing. They precede the consumer's first
+    /// event and their binding has no `since`, or only the bindings of a queue that the settings lack could tell
+    /// whether they were meant for the consumer. Or they cannot be read, have the id of an earlier event, or are
+    /// [`maybe_missing`](Self::maybe_missing).
     pub fn undecided(&self) -> u64 {
-        self.maybe_expected + self.maybe_missing + self.unreadable + self.reused
+        self.before_start + self.maybe_expected + self.maybe_missing + self.unreadable + self.reused
     }
 
     /// Returns whether the audit has reached its end, and has found no event that is missing or undecided.
@@ -214,18 +245,12 @@ impl Audited {
 
     /// Adds the type of a handled event to `types`, which stay sorted.
     fn add_type(&mut self, event_type: &String) {
-        if let (Err(index), true) =
-            (self.types.binary_search(event_type), self.types.len() < DESTINATIONS_MAX)
-        {
+        if let (Err(index), true) = (self.types.binary_search(event_type), self.types.len() < TYPES_MAX) {
             self.types.insert(index, event_type.clone());
         }
     }
 
-    /// Counts an event that is left out as undecided, if only a guess about the queue's bindings has left it out.
-    fn count_if_guessed(&mut self, event: &Publication, evidence: &Evidence, grace_began: f64) {
-        if event.published > grace_began || !evidence.is_missing_if_bound(event) {
-            return;
-        }
+    fn count_destination_in_doubt(&mut self, event: &Publication) {
         self.maybe_expected += 1;
         if self.maybe_expected_examples.len() < EXAMPLES {
             let Publication { event_type, destination, .. } = event;
@@ -237,38 +262,36 @@ impl Audited {
         }
     }
 
-    /// Adds an event that is not in the inbox to the counts, and returns whether it counts as missing. `by_another` is
-    /// the time at which another consumer has handled the event's id, if that was asked.
-    fn count_unhandled(
-        &mut self,
-        event: &Publication,
-        by_another: Option<f64>,
-        evidence: &Evidence,
-        grace_began: f64,
-    ) -> bool {
-        let expected = evidence.expects(event);
-        if !event.published.is_finite() {
-            self.count_unreadable(event.id);
-        } else if expected == Expected::No || by_another.is_some_and(|received| !event.reuses_id(received)) {
-            self.other += 1;
-        } else if expected != Expected::Yes {
-            self.other += 1;
-            self.count_if_guessed(event, evidence, grace_began);
-        } else if !evidence.covers(event) {
-            self.not_known += 1;
-            if evidence.may_predate_inbox(event) {
-                self.maybe_missing += 1;
-            } else {
-                self.count_if_guessed(event, evidence, grace_began);
+    /// Adds an event that is not in the inbox to the counts, and returns whether it counts as missing.
+    fn count_unhandled(&mut self, event: &Publication, evidence: &Evidence, is_in_grace: bool) -> bool {
+        match evidence.judge(event) {
+            _ if !event.published.is_finite() => self.count_unreadable(event.id),
+            Unhandled::ForOthers => self.other += 1,
+            Unhandled::DestinationInDoubt => {
+                self.other += 1;
+                if !is_in_grace {
+                    self.count_destination_in_doubt(event);
+                }
             }
-        } else if event.published > grace_began {
-            self.on_their_way += 1;
-        } else {
-            self.missing += 1;
-            self.maybe_purged +=
-                u64::from(evidence.may_predate_inbox(event) || evidence.predates_purge(event));
-            self.unproven += u64::from(evidence.flags.is_none() && !evidence.proves(event));
-            return true;
+            // Without a queue, the operator has no binding in which to write `since`.
+            Unhandled::BeforeStart if evidence.expectation.has_queues() => {
+                self.not_known += 1;
+                self.before_start += u64::from(!is_in_grace);
+                // The time is printed in whole milliseconds. A filter may hide later events, but not the first handled
+                // one.
+                self.start = self.start.max(event.published + 0.001).max(evidence.start().unwrap_or(0.0));
+            }
+            Unhandled::BeforeStart | Unhandled::BeforeCutoff => self.not_known += 1,
+            Unhandled::MaybePurged => {
+                self.not_known += 1;
+                self.maybe_missing += 1;
+            }
+            Unhandled::Missing if is_in_grace => self.on_their_way += 1,
+            Unhandled::Missing => {
+                self.missing += 1;
+                self.maybe_purged += u64::from(evidence.may_have_had_row(event));
+                return true;
+            }
         }
         false
     }
@@ -284,9 +307,9 @@ impl Outbox {
     ///
     /// # Errors
     /// Fails if a database cannot be reached, rejects a query, or lacks its table. The error is `Kind::Configuration`
-    /// if the inbox has no row of the consumer, if neither types nor routing keys are given and the outbox has none of
-    /// the consumer's handled events, or if `retention` is zero in this outbox's settings. It is `Kind::Denied` if row
-    /// security hides all rows.
+    /// if `retention` is zero in this outbox's settings. It is the same for a consumer without a
+    /// [queue](crate::config::NewQueue) in those settings, if the audit names neither types nor routing keys, or if the
+    /// inbox has no row of that consumer. It is `Kind::Denied` if row security hides all rows.
     pub fn audit(
         &mut self,
         audit: &Audit,
@@ -302,6 +325,7 @@ fn run(
     mut should_continue: impl FnMut(&[Missing], &Audited) -> bool,
 ) -> Result<Audited> {
     published::require_history(&outbox.config)?;
+    let expectation = Expectation::of(audit, &outbox.config).ok_or_else(|| audit.lacks_expectation())?;
     let table = outbox.table().clone();
     // Each shared transaction ends before the inbox is read, because a pooler may have only one session for both.
     let (range, hidden) = outbox.together(|outbox| -> Result<_> {
@@ -312,19 +336,13 @@ fn run(
 
     let mut inbox = InboxReader::open(audit, outbox)?;
     let began = outbox.now()?;
-    let mut evidence = survey(outbox, &mut inbox, audit, began)?;
+    let mut evidence = survey(outbox, &mut inbox, audit, expectation, began)?;
     let mut audited = Audited {
         types: audit.filter.event_types.iter().map(ToString::to_string).collect(),
         known_since: time(evidence.since()),
         first_row: range.as_ref().map(|range| *range.start()),
         ..Audited::default()
     };
-    if evidence.flags.is_none() {
-        let Some(types) = evidence.handled_types() else {
-            return Err(audit.refusal(&format!("no event that is still in {}", outbox.table()), "--type"));
-        };
-        audited.types.extend(types);
-    }
 
     let Some(range) = range else { return Ok(audited) };
     let span = Span { began, after: audit.after, last: *range.end() };
@@ -337,7 +355,7 @@ fn run(
             audited.next_after = None;
             break;
         };
-        rows.retain(|row| evidence.flags.as_ref().is_none_or(|flags| flags.selects(&row.publication)));
+        rows.retain(|row| evidence.expectation.selects(&row.publication));
         let Handled { by_consumer, by_another } =
             inbox.together(|inbox| look_up(inbox, &rows, &mut evidence))?;
         audited.known_since = time(evidence.since());
@@ -345,18 +363,18 @@ fn run(
         let mut missing = Vec::new();
         let mut limited_at = None;
         for PublishedRow { event, publication } in rows {
-            let by_another = by_another.get(&event.event_id).copied();
+            let is_in_grace = audit.is_in_grace(&publication, &evidence.expectation, began);
             if let Some(received) = by_consumer.get(&event.event_id) {
                 audited.count_in_inbox(&publication, *received);
                 if types.is_empty() {
                     audited.add_type(&event.event_type);
                 }
-            } else if audited.count_unhandled(
-                &publication,
-                by_another,
-                &evidence,
-                began - seconds(audit.grace),
-            ) {
+            } else if by_another
+                .get(&event.event_id)
+                .is_some_and(|received| !publication.reuses_id(*received))
+            {
+                audited.other += 1;
+            } else if audited.count_unhandled(&publication, &evidence, is_in_grace) {
                 audited.expired += u64::from(event.expired);
                 gaps.add(&event);
                 missing.push(event);
@@ -398,7 +416,7 @@ fn look_up(inbox: &mut InboxReader, rows: &[PublishedRow], evidence: &mut Eviden
     let mut of_one_queue = Vec::new();
     for PublishedRow { event, publication } in rows {
         if !by_consumer.contains_key(&event.event_id)
-            && evidence.expects(publication) == Expected::UnlessAnotherHasIt
+            && evidence.expectation.expects(publication) == Expected::UnlessAnotherHasIt
         {
             of_one_queue.push(event.event_id.clone());
         }
@@ -434,6 +452,6 @@ fn count_overtaken(
     Ok(())
 }
 
-fn time(epoch: f64) -> Option<SystemTime> {
+pub(crate) fn time(epoch: f64) -> Option<SystemTime> {
     (0.0..TIME_MAX).contains(&epoch).then(|| UNIX_EPOCH + Duration::from_micros((epoch * 1e6).round() as u64))
 }

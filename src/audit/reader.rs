@@ -17,7 +17,7 @@ use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::operate::query::Fields;
-use crate::outbox::sql::{self, ClientExt, Statement, values};
+use crate::outbox::sql::{self, ClientExt, Filling, Statement, values};
 use crate::outbox::table::row_security;
 use crate::shell;
 
@@ -33,9 +33,11 @@ pub(super) struct InboxReader<'a> {
     audit: &'a Audit,
     /// A description of the inbox's database, for error messages.
     address: String,
+    /// The inbox's database, if it is not the outbox's.
+    database: Option<Database>,
+    access: Access,
     /// The number of seconds by which the outbox's clock is ahead of the inbox's clock.
     skew: f64,
-    records_purges: bool,
     /// The last event id that was read. The next page starts after it.
     after: String,
 }
@@ -43,19 +45,20 @@ pub(super) struct InboxReader<'a> {
 impl<'a> InboxReader<'a> {
     pub(super) fn open(audit: &'a Audit, outbox: &mut Outbox) -> Result<Self> {
         check_name("consumer", &audit.consumer)?;
-        let database = audit.inbox.as_ref().unwrap_or(&outbox.config.database);
-        let session = SessionOpener::default().open(database)?;
-        let address = database.describe();
-        let mut reader =
-            Self { session, audit, address, skew: 0.0, records_purges: false, after: String::new() };
+        let database = match &audit.inbox {
+            Some(database) => Some(database.clone()),
+            None => outbox.config.inbox_of(&audit.consumer)?,
+        };
+        let used = database.as_ref().unwrap_or(&outbox.config.database);
+        let mut session = SessionOpener::default().open(used)?;
+        let access = Access::read(&mut session, database.as_ref())?;
+        if let Some(hidden) = &access.hidden {
+            log::warn!("the audit may count handled events as missing: {hidden}");
+        }
 
-        reader.together(|reader| {
-            let state =
-                Fields(reader.in_transaction(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);
-            reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
-            report_hidden(reader.in_transaction(hidden)?, "the audit may count handled events as missing")
-        })?;
-        if audit.inbox.is_some() {
+        let address = used.describe();
+        let mut reader = Self { session, audit, address, database, access, skew: 0.0, after: String::new() };
+        if reader.database.is_some() {
             // The inbox's clock is read first, so the delay between the two queries can only overstate the skew. That
             // may turn a missing event into "not known", but never the reverse.
             let theirs: f64 = reader.in_transaction(|client| client.value(sql::session::NOW, values![]))?;
@@ -72,31 +75,40 @@ impl<'a> InboxReader<'a> {
         done.and_then(|done| ended.map(|()| done))
     }
 
-    /// Returns the next page of event ids from the inbox, each with the time when it was handled. Fails if the consumer
-    /// has no row at all.
-    pub(super) fn next_page(&mut self, page_rows: i64) -> Result<HashMap<String, f64>> {
-        let consumer = self.audit.consumer.clone();
-        let after = self.after.clone();
-        let rows = self.in_transaction(move |client| {
-            client.rows(sql::inbox::PAGE, values![consumer, after, page_rows])
-        })?;
-        if rows.is_empty() && self.after.is_empty() {
-            let what = format!(
-                "event_inbox in database {} has no row of consumer {:?}",
-                self.address, self.audit.consumer
-            );
-            let remedy = "check --consumer and --inbox-url; if the consumer is new, use outboxd replay \
-                          to send it the earlier events";
-            return Err(Error::new(Kind::Configuration, what).with_remedy(remedy));
+    /// Returns the next page of the events that the consumer has handled, each with the time when it has, or `None` at
+    /// the end. An event that a person has given up does not show that the consumer had begun, so it is left out.
+    pub(super) fn next_page(&mut self, page_rows: i64) -> Result<Option<HashMap<String, f64>>> {
+        let parameters =
+            values![consumer = self.audit.consumer.clone(), after = self.after.clone(), page_rows];
+        let statement = self.access.adapt(sql::inbox::PAGE);
+        let rows = self.in_transaction(move |client| client.rows(statement, parameters))?;
+        if rows.is_empty() {
+            return Ok(None);
         }
 
         let mut page = HashMap::new();
         for row in rows.into_iter().map(Fields) {
             self.after = row.get("event_id")?;
-            let received = row.get::<Option<f64>>("received")?.unwrap_or(f64::INFINITY);
-            page.insert(self.after.clone(), received + self.skew);
+            if !row.get::<bool>("is_given_up")? {
+                let received = row.get::<Option<f64>>("received")?.unwrap_or(f64::INFINITY);
+                page.insert(self.after.clone(), received + self.skew);
+            }
         }
-        Ok(page)
+        Ok(Some(page))
+    }
+
+    /// Fails if the pages have had no row at all, because the consumer's name is then probably mistyped.
+    pub(super) fn require_rows(&self) -> Result<()> {
+        if !self.after.is_empty() {
+            return Ok(());
+        }
+        let what = format!(
+            "event_inbox in database {} has no row of consumer {:?}",
+            self.address, self.audit.consumer
+        );
+        let remedy = "check --consumer and --inbox-url; if the consumer is new, use outboxd replay to send it the \
+            earlier events";
+        Err(Error::new(Kind::Configuration, what).with_remedy(remedy))
     }
 
     /// Returns the ids among `event_ids` that are in the consumer's inbox, each with the time when it was handled.
@@ -123,7 +135,7 @@ impl<'a> InboxReader<'a> {
 
     /// Returns the time up to which inbox rows were purged, or `None` if no purge was recorded.
     pub(super) fn purged(&mut self) -> Result<Option<f64>> {
-        if !self.records_purges {
+        if !self.access.has_cutoff {
             return Ok(None);
         }
         let purged: Option<f64> =
@@ -132,12 +144,48 @@ impl<'a> InboxReader<'a> {
     }
 
     fn in_transaction<T: Send + 'static>(&mut self, query: impl Question<T> + Send + 'static) -> Result<T> {
-        read_inbox(&mut self.session, self.audit.inbox.as_ref(), query)
+        read_inbox(&mut self.session, self.database.as_ref(), query)
+    }
+}
+
+/// The parts that an inbox has, and that the role may read. An earlier version has created fewer.
+pub(crate) struct Access {
+    pub(super) has_inbox: bool,
+    has_cutoff: bool,
+    pub(crate) has_skip_reason: bool,
+    /// The warning that row security may hide some of the inbox's rows.
+    pub(super) hidden: Option<Finding>,
+}
+
+impl Access {
+    /// Fails if row security hides all rows of the inbox, which would only look empty.
+    pub(crate) fn read(session: &mut DatabaseSession, inbox: Option<&Database>) -> Result<Self> {
+        let row = Fields(read_inbox(session, inbox, |client| client.row(sql::inbox::ACCESS, values![]))?);
+        let hidden = if row.get("has_row_security")? { read_inbox(session, inbox, hidden)? } else { None };
+        if let Some(error) = hidden.as_ref().and_then(Finding::to_error) {
+            return Err(error);
+        }
+        Ok(Self {
+            has_inbox: row.get("has_inbox")?,
+            has_cutoff: row.get("has_cutoff")?,
+            has_skip_reason: row.get("has_skip_reason")?,
+            hidden,
+        })
+    }
+
+    /// Returns the form of a statement with the part `skip_reason` that fits this inbox.
+    pub(crate) fn adapt(&self, statement: Statement) -> Statement {
+        if self.has_skip_reason { statement } else { statement.with("skip_reason", "null::text") }
+    }
+
+    /// Returns the SQL that yields the inbox's cutoff.
+    pub(super) fn cutoff(&self) -> Filling {
+        if self.has_cutoff { sql::inbox::CUTOFF.into() } else { "null".into() }
     }
 }
 
 /// Asks a question about the inbox. `inbox` is the session's database, if that is not the outbox's.
-pub(super) fn read_inbox<T: Send + 'static>(
+pub(crate) fn read_inbox<T: Send + 'static>(
     session: &mut DatabaseSession,
     inbox: Option<&Database>,
     query: impl Question<T> + Send + 'static,
@@ -150,7 +198,9 @@ pub(super) fn read_inbox<T: Send + 'static>(
             ShellCommand::new("outboxd init --inbox --database-url INBOX_URL"),
         ),
         None => (
-            "the outbox's database has no inbox: name the consumer's database with --inbox-url".into(),
+            "the outbox's database has no inbox: name the consumer's database with inbox_url_file or \
+             --inbox-url"
+                .into(),
             shell::command("init --inbox", None),
         ),
     };
@@ -159,7 +209,7 @@ pub(super) fn read_inbox<T: Send + 'static>(
 }
 
 /// Returns the finding that row security hides some or all of the inbox's rows from the role.
-pub(super) fn hidden(client: &mut Client) -> QueryResult<Option<Finding>> {
+fn hidden(client: &mut Client) -> QueryResult<Option<Finding>> {
     row_security::hidden(client, &TableName { schema: None, name: "event_inbox".into() })
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::evidence::is_of_earlier_event;
-use super::reader::{hidden, read_inbox};
+use super::reader::{Access, read_inbox};
 use crate::config::Database;
 use crate::error::Result;
 use crate::error::finding::Finding;
@@ -11,15 +11,17 @@ use crate::outbox::Outbox;
 use crate::outbox::connect::opener::SessionOpener;
 use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::operate::query::Fields;
-use crate::outbox::sql::{self, ClientExt, Filling, values};
+use crate::outbox::sql::{self, ClientExt, values};
 
-/// At most this many consumers are listed.
+/// At most this many consumers are listed, beside those that the configuration names.
 const CONSUMERS_MAX: usize = 20;
 
-/// What the inbox says about one event.
+/// What one inbox says about one event.
 #[derive(Default)]
 pub(crate) struct Records {
-    /// The consumers that have any row in the inbox, by name.
+    /// A description of the inbox's database.
+    pub(crate) database: String,
+    /// The consumers that were named, and those that have any row in the inbox, by name.
     pub(crate) consumers: Vec<Record>,
     /// This is true if the inbox has further consumers.
     pub(crate) more: bool,
@@ -31,60 +33,88 @@ pub(crate) struct Records {
 
 pub(crate) struct Record {
     pub(crate) consumer: String,
-    /// The time at which the consumer has handled the event, or `None` if the inbox has no record of that.
-    pub(crate) handled_at: Option<String>,
-    /// The time at which the consumer has handled an earlier event with the same id.
-    pub(crate) earlier_event_at: Option<String>,
+    /// This is `None` if the inbox has no row for the event's id.
+    pub(crate) row: Option<InboxRow>,
 }
 
-/// Reads the records of the event that was written `age` ago. `inbox` is the inbox's database, if that is not the
-/// outbox's. Returns `None` if no such database is given, and the outbox's has no inbox.
+pub(crate) enum InboxRow {
+    Handled {
+        at: String,
+    },
+    GivenUp {
+        at: String,
+        reason: String,
+    },
+    /// The row stands for an earlier event with the same id.
+    OfEarlierEvent {
+        at: String,
+    },
+}
+
+/// The event to ask about, and the consumers that are to be listed even if they have no row.
+#[derive(Clone, Copy)]
+pub(crate) struct Wanted<'a> {
+    pub(crate) event_id: &'a str,
+    /// The time since the event was written.
+    pub(crate) age: Option<Duration>,
+    pub(crate) consumers: &'a [&'a str],
+}
+
+/// Reads the records of an event. `inbox` is the inbox's database, if that is not the outbox's. Returns `None` if
+/// neither such a database nor a consumer is given, and the outbox's database has no inbox.
 pub(crate) fn records(
     outbox: &mut Outbox,
     inbox: Option<&Database>,
-    event_id: &str,
-    age: Option<Duration>,
+    wanted: Wanted<'_>,
 ) -> Result<Option<Records>> {
-    match inbox {
-        Some(database) => read(&mut SessionOpener::default().open(database)?, inbox, event_id, age),
-        None => outbox.with_session(|pooled| read(&mut pooled.session, None, event_id, age)),
-    }
+    let records = match inbox {
+        Some(database) => read(&mut SessionOpener::default().open(database)?, inbox, wanted)?,
+        None => outbox.with_session(|pooled| read(&mut pooled.session, None, wanted))?,
+    };
+    let database = inbox.unwrap_or(&outbox.config.database).describe();
+    Ok(records.map(|records| Records { database, ..records }))
 }
 
 fn read(
     session: &mut DatabaseSession,
     inbox: Option<&Database>,
-    event_id: &str,
-    age: Option<Duration>,
+    wanted: Wanted<'_>,
 ) -> Result<Option<Records>> {
-    let access = Fields(read_inbox(session, inbox, |client| client.row(sql::inbox::ACCESS, values![]))?);
-    // In a database that the user has named, the query below fails with the remedy for a missing inbox.
-    if inbox.is_none() && !access.get::<bool>("has_inbox")? {
+    let access = Access::read(session, inbox)?;
+    // If an inbox is expected here, the query below fails with the remedy for a missing one.
+    if inbox.is_none() && wanted.consumers.is_empty() && !access.has_inbox {
         return Ok(None);
     }
-    let mut records = Records::default();
-    if access.get("has_row_security")? {
-        records.hidden = read_inbox(session, inbox, hidden)?;
-        if let Some(error) = records.hidden.as_ref().and_then(Finding::to_error) {
-            return Err(error);
-        }
-    }
 
-    let cutoff: Filling = if access.get("has_cutoff")? { sql::inbox::CUTOFF.into() } else { "null".into() };
-    let statement = sql::inbox::RECORDS.with("cutoff", cutoff);
-    let parameters = values![event_id = event_id.to_owned(), consumers_max = CONSUMERS_MAX as i32 + 1];
+    let statement = access.adapt(sql::inbox::RECORDS.with("cutoff", access.cutoff()));
+    let parameters = values![
+        event_id = wanted.event_id.to_owned(),
+        named = Vec::from_iter(wanted.consumers.iter().map(ToString::to_string)),
+        consumers_max = CONSUMERS_MAX as i32 + 1
+    ];
     let rows = read_inbox(session, inbox, move |client| client.rows(statement, parameters))?;
-    records.more = rows.len() > CONSUMERS_MAX;
-    for row in rows.into_iter().take(CONSUMERS_MAX).map(Fields) {
+    let mut records = Records { hidden: access.hidden, ..Records::default() };
+    for row in rows.into_iter().map(Fields) {
+        let consumer: String = row.get("name")?;
+        if row.get::<Option<i32>>("number")? > Some(CONSUMERS_MAX as i32) {
+            records.more = true;
+            if !wanted.consumers.contains(&consumer.as_str()) {
+                continue;
+            }
+        }
         // Ages are compared, because the two databases' clocks may differ.
-        let ages = row.duration("handled_age")?.zip(age);
+        let ages = row.duration("handled_age")?.zip(wanted.age);
         let is_reused = ages.is_some_and(|(of_row, of_event)| {
             is_of_earlier_event(of_row.saturating_sub(of_event).as_secs_f64())
         });
-        let time = row.get("handled_at")?;
-        let (handled_at, earlier_event_at) = if is_reused { (None, time) } else { (time, None) };
-        records.consumers.push(Record { consumer: row.get("name")?, handled_at, earlier_event_at });
-        if age > row.duration("cutoff_age")? {
+        let reason: Option<String> = row.get("reason")?;
+        let inbox_row = row.get::<Option<String>>("handled_at")?.map(|at| match reason {
+            _ if is_reused => InboxRow::OfEarlierEvent { at },
+            Some(reason) => InboxRow::GivenUp { at, reason },
+            None => InboxRow::Handled { at },
+        });
+        records.consumers.push(Record { consumer, row: inbox_row });
+        if wanted.age > row.duration("cutoff_age")? {
             records.cutoff = row.get("cutoff")?;
         }
     }

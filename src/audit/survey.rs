@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use super::Audit;
-use super::evidence::{DESTINATIONS_MAX, Evidence, KEPT_SECONDS, SETTLE_SECONDS};
-use super::flags::Flags;
+use super::evidence::{Evidence, KEPT_SECONDS, SETTLE_SECONDS};
+use super::expected::Expectation;
 use super::reader::InboxReader;
 use super::rows::publications;
 use crate::error::Result;
@@ -18,49 +18,45 @@ use crate::outbox::operate::named::rows_of;
 const INBOX_PAGE_ROWS: RangeInclusive<f64> = 2_000.0..=10_000.0;
 const PAGE_TIME: Duration = Duration::from_secs(1);
 
-/// Learns from the inbox what the audit's options leave open: which events the consumer receives, and since when.
+/// Learns from the inbox since when the consumer gets events.
 pub(super) fn survey(
     outbox: &mut Outbox,
     inbox: &mut InboxReader,
     audit: &Audit,
+    expectation: Expectation,
     now: f64,
 ) -> Result<Evidence> {
     let since = audit.filter.published_since.map(|since| since.epoch(now));
-    let kept_since = since.is_none().then_some(now - KEPT_SECONDS);
-    let mut evidence = Evidence::new(&audit.consumer, Flags::of(audit), kept_since);
+    let sets_start = since.is_some() && !audit.is_one_of_all;
+    let mut evidence = Evidence::new(expectation, (!sets_start).then_some(now - KEPT_SECONDS));
     evidence.purged = inbox.purged()?;
 
     let (rows_min, rows_max) = INBOX_PAGE_ROWS.into_inner();
     let mut page_rows = rows_min;
-    loop {
-        let began = Instant::now();
-        let page = inbox.next_page(page_rows as i64)?;
-        if page.is_empty() {
-            return Ok(evidence);
-        }
+    let mut began = Instant::now();
+    while let Some(page) = inbox.next_page(page_rows as i64)? {
         evidence.oldest = page.values().copied().fold(evidence.oldest, f64::min);
-
-        if let (Some(since), Some(_)) = (since, &evidence.flags) {
-            // One older row shows that the inbox reaches back to the period, so at most the period's rows are read.
-            if evidence.oldest <= since - SETTLE_SECONDS {
-                return Ok(evidence);
-            }
-        } else {
+        // One older row shows that the inbox reaches back to the period, so at most the period's rows are read.
+        if since.is_some_and(|since| evidence.oldest <= since - SETTLE_SECONDS) {
+            break;
+        }
+        if !sets_start {
             let references: Vec<_> = page.keys().cloned().map(Reference::Event).collect();
             let rows = outbox.together(|outbox| {
                 let ids = rows_of(outbox, &references)?.concat();
                 publications(outbox, &ids, &[], drop)
             });
             for row in rows? {
-                let Some(received) = page.get(&row.event.event_id) else { continue };
-                if !evidence.add(&row.publication, *received) {
-                    let many = format!(
-                        "over {DESTINATIONS_MAX} combinations of type and routing key, too many to audit at once"
-                    );
-                    return Err(audit.refusal(&many, "--type and --routing-key"));
+                if let Some(received) = page.get(&row.event.event_id) {
+                    evidence.add(&row.publication, *received);
                 }
             }
         }
         page_rows = (page_rows * PAGE_TIME.div_duration_f64(began.elapsed())).clamp(rows_min, rows_max);
+        began = Instant::now();
     }
+    if !evidence.expectation.has_queues() {
+        inbox.require_rows()?;
+    }
+    Ok(evidence)
 }

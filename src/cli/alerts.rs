@@ -8,7 +8,7 @@ use super::flags::{duration, examples, settings, switch, valued};
 use super::layout::{Line, Severity, Tone};
 use super::print;
 use crate::config::Settings;
-use crate::diagnosis::alerts::WAIT_MAX;
+use crate::config::queue::WAIT_MAX;
 use crate::diagnosis::{Alert, Verdict};
 
 const MAX_WAIT: &str = "max_wait";
@@ -36,7 +36,7 @@ pub(super) fn command() -> Command {
     let max_wait = valued(MAX_WAIT, "max-wait", "TIME").value_parser(duration);
     settings(Command::new("alerts"), &SETTINGS)
         .about("Print the problems that need a person now, or nothing (for cron)")
-        .arg(max_wait.help("an event is late after this time plus two poll intervals [5m]"))
+        .arg(max_wait.help("how long an event may wait for the relay, and for its consumer [5m]"))
         .arg(switch("json", "print JSON"))
         .after_help(examples(
             "outboxd alerts",

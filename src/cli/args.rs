@@ -8,7 +8,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use super::config_file;
 use super::flags::{all, examples, flag, settings, switch};
-use super::{alerts, check, config, enqueue, once, operate, tips};
+use super::{alerts, check, config, declare, enqueue, once, operate, tips};
 use crate::config::TableName;
 use crate::config::url::{is_file_content, may_be_secret};
 use crate::config::{Group, SETTINGS};
@@ -116,6 +116,7 @@ pub(crate) fn command() -> Command {
         .next_display_order(0)
         .subcommands([
             init(),
+            declare::command(),
             adopt(),
             check::command(),
             config::command(),

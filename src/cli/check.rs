@@ -24,7 +24,8 @@ pub(super) fn command() -> Command {
 /// Runs all checks and prints the findings. The most serious error decides the exit code.
 pub(crate) fn check(matches: &ArgMatches, environment: &Environment) -> Exit {
     let gathered = gather("check", matches, environment);
-    let subject = Subject::of(&gathered.input, gathered.is_half_read);
+    let mut subject = Subject::of(&gathered.input, gathered.is_half_read);
+    subject.settings = super::inbox_url::for_queues(subject.settings, matches, environment);
     let mut report = diagnosis::check(&subject);
 
     let mut of_this_machine = configuration(&gathered);

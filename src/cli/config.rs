@@ -24,16 +24,22 @@ pub(super) fn show(matches: &ArgMatches, environment: &Environment, as_json: boo
         let settings = InEffect::of(input);
         let routes = input.routes.iter().map(InEffect::route);
         let sources = input.sources.iter().map(InEffect::source);
+        let queues = input.queues.iter().map(InEffect::queue);
         if as_json {
             print::line(json!({
                 "settings": object(settings),
                 "routes": routes.map(object).collect::<Vec<_>>(),
+                "queues": queues.map(object).collect::<Vec<_>>(),
                 "sources": sources.map(object).collect::<Vec<_>>(),
             }));
         } else {
             print_table(&settings);
             for (keys, number) in routes.zip(1..) {
                 print::line(format_args!("\nroute {number}"));
+                print_table(&keys);
+            }
+            for (keys, number) in queues.zip(1..) {
+                print::line(format_args!("\nqueue {number}"));
                 print_table(&keys);
             }
             for (keys, number) in sources.zip(1..) {

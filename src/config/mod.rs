@@ -9,6 +9,7 @@
 
 pub(crate) mod environment;
 mod libpq;
+pub(crate) mod queue;
 pub(crate) mod read;
 pub(crate) mod secret;
 pub(crate) mod settings;
@@ -21,7 +22,7 @@ use std::time::Duration;
 
 pub use crate::route::{Declare, Pattern, Unroutable};
 pub use read::Builder;
-pub use settings::{Group, NewRoute, Problem, Problems, SETTINGS, Setting, Settings, Source};
+pub use settings::{Group, NewQueue, NewRoute, Problem, Problems, SETTINGS, Setting, Settings, Source};
 pub use table_name::TableName;
 
 pub(crate) use libpq::{

@@ -17,7 +17,8 @@
 use std::time::Duration;
 
 use super::observation::Observation;
-use super::{Alert, queues, secrets, split};
+use super::{Alert, consumers, queues, secrets, split};
+use crate::config::queue::WAIT_MAX;
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::item;
@@ -27,9 +28,6 @@ use crate::outbox::operate::backlog::Wait;
 use crate::shell;
 use crate::source::{Survey, grouped};
 use crate::text::{self, at_least, counted};
-
-/// An event may wait this long, and for two polls. `packaging/alerts.yml` has the same limit.
-pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
 
 pub(crate) const DEAD: &str = "dead";
 pub(crate) const DUE: &str = "due";
@@ -55,13 +53,15 @@ pub(crate) fn usually_late_after(settings: &Settings) -> Duration {
     late_after(WAIT_MAX, settings.interval)
 }
 
-/// Returns all alerts that follow from an observation, with those on its queues last.
+/// Returns all alerts that follow from an observation, with those on its queues and their consumers last.
 pub(crate) fn with_queues(seen: &Observation, settings: &Settings) -> Vec<Alert> {
     let of_outbox = of(seen, settings).into_iter().map(|finding| Alert { finding, queue: None });
-    of_outbox.chain(seen.queues.iter().filter_map(|queue| queues::alert(queue, settings))).collect()
+    let of_queues =
+        seen.queues.iter().filter_map(|queue| queues::alert(queue, &seen.lag.without_rows, settings));
+    of_outbox.chain(of_queues).chain(consumers::alerts(&seen.lag, &seen.queues, settings)).collect()
 }
 
-/// Returns the alerts that follow from an observation, apart from those on its queues.
+/// Returns the alerts that follow from an observation, apart from those on its queues and their consumers.
 pub(crate) fn of(seen: &Observation, settings: &Settings) -> Vec<Finding> {
     let Observation { events, late_after, .. } = seen;
     let table = &settings.database.table;

@@ -49,6 +49,7 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
 pub(super) fn check(
     settings: &Settings,
     routes: &mut [Routed],
+    seen_queues: &mut Vec<queues::Queue>,
     knows_routes: bool,
     inspector: Option<&mut Inspector>,
 ) -> Vec<Finding> {
@@ -69,7 +70,8 @@ pub(super) fn check(
     findings.push(version(&session.broker()));
     // The exchanges and queues are looked up before the test message is published, because during an alarm the broker
     // stops answering a connection that has published.
-    findings.extend(queues::findings(&mut session, settings));
+    *seen_queues = queues::read(&mut session, settings);
+    findings.extend(queues::findings(seen_queues, settings));
     match targets(&mut session, &settings.routing, routes) {
         Ok(seen) => {
             let refusal = session.refusal_of_test_message();

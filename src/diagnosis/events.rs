@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use super::alerts::{self, OTHER_CAUSES, RETRY_FAILED, refused_since};
 use super::observation::{Depth, Observation};
-use super::{database, peers, secrets};
+use super::queues::Queue;
+use super::{consumers, database, peers, secrets};
+use crate::config::queue::WAIT_MAX;
 use crate::config::{Secret, Settings, TableName};
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
@@ -31,17 +33,23 @@ pub(super) fn check(
     outbox: &mut Outbox,
     settings: &Settings,
     peers: &Peers,
+    queues: &[Queue],
     could_send: bool,
 ) -> Vec<Finding> {
     peers::doubt_max_failures(outbox, peers);
     let failed = |error| vec![database::failed(ITEM, &error)];
-    let of_backlog = of_backlog(outbox, settings, peers, could_send).unwrap_or_else(failed);
+    let mut seen = Observation { max_wait: Some(WAIT_MAX), ..Observation::default() };
+    let of_backlog = of_backlog(outbox, settings, peers, &mut seen, could_send);
+    let of_consumers =
+        if of_backlog.is_ok() { consumers::findings(&seen.lag, queues, settings) } else { Vec::new() };
+    let of_backlog = of_backlog.unwrap_or_else(failed);
     let as_warning = |finding: Finding| match finding.state {
         State::Ok => finding,
         _ => Finding { item: ITEM, state: State::Warning, ..finding },
     };
 
     let mut findings = Vec::from_iter(of_backlog.into_iter().map(as_warning));
+    findings.extend(of_consumers);
     findings.extend(outlived_retention(outbox, settings));
     let late_after = alerts::usually_late_after(settings);
     findings.extend(match erase::unerased(outbox, late_after, History::Long) {
@@ -57,22 +65,20 @@ fn of_backlog(
     outbox: &mut Outbox,
     settings: &Settings,
     peers: &Peers,
+    seen: &mut Observation,
     could_send: bool,
 ) -> Result<Vec<Finding>> {
     let table = &settings.database.table;
     let backlog = sample_backlog(outbox)?;
     let keys = outbox.blocked_keys()?;
-    let mut seen = Observation {
-        late_after: alerts::usually_late_after(settings),
-        counts: Some(outbox.unfinished()?),
-        backlog: Some(backlog.clone()),
-        // Another part of `check` reports how the relays differ.
-        peers: Peers { relays: peers.relays.clone(), ..Peers::default() },
-        ..Observation::default()
-    };
+    seen.late_after = alerts::usually_late_after(settings);
+    seen.counts = Some(outbox.unfinished()?);
+    seen.backlog = Some(backlog.clone());
+    // Another part of `check` reports how the relays differ.
+    seen.peers.relays = peers.relays.clone();
     seen.complete(outbox, Depth::CHECK)?;
 
-    let mut alerts = alerts::of(&seen, settings);
+    let mut alerts = alerts::of(seen, settings);
     // The check of the table has reported row security.
     alerts.retain(|alert| alert.item != alerts::ROW_SECURITY);
     let (overdue, mut findings): (Vec<_>, Vec<_>) =

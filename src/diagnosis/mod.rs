@@ -6,6 +6,7 @@
 
 pub(crate) mod alerts;
 pub(crate) mod broker;
+mod consumers;
 mod copies;
 mod database;
 pub(crate) mod durability;
@@ -113,12 +114,14 @@ pub(crate) fn check(subject: &Subject) -> Report {
         findings.extend(routing::dropping(settings, kinds));
         routes = routing::destinations(settings, kinds);
     }
+    let mut queues = Vec::new();
     if *has_broker {
         let knows_routes =
             subject.has_routing && other_routes.as_ref().is_none_or(|other| !other.are_unknown);
         findings.extend(broker::check(
             settings,
             &mut routes,
+            &mut queues,
             knows_routes,
             kinds.is_some().then_some(&mut inspector),
         ));
@@ -139,7 +142,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
     if kinds.is_some() {
         // The warning that no relay seems to run is left out if an error already explains why events wait.
         let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);
-        findings.extend(events::check(inspector.outbox(), settings, &peers, could_send));
+        findings.extend(events::check(inspector.outbox(), settings, &peers, &queues, could_send));
     }
     Report { findings, routes }
 }

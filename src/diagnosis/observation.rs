@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::queues::Queue;
 use super::{copies, sources};
+use crate::audit::{self, Lag};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::inspect::Peers;
@@ -42,13 +43,16 @@ impl Depth {
 pub(crate) struct Observation {
     /// An event or a row that has waited for longer than this is late.
     pub(crate) late_after: Duration,
+    /// A published event may wait this long for a consumer whose queue does not say. A view that leaves this `None`
+    /// reads no inbox, as a relay's status page must not.
+    pub(crate) max_wait: Option<Duration>,
     pub(crate) counts: Option<Unfinished>,
     pub(crate) backlog: Option<Backlog>,
     pub(crate) sources: Option<Vec<Survey>>,
     pub(crate) peers: Peers,
     /// The broker with which `peers` were compared.
     pub(crate) broker: Option<ConnectedNode>,
-    /// The queues of `alert_queues`. The status page has none, because a relay watches no queue.
+    /// The watched queues. The status page has none, because a relay watches no queue.
     pub(crate) queues: Vec<Queue>,
     /// This is true if a server cannot be used, which explains why events wait.
     pub(crate) has_outage: bool,
@@ -61,6 +65,7 @@ pub(crate) struct Observation {
     /// The errors about the table's trigger and its privileges.
     pub(crate) of_table: Vec<Finding>,
     pub(crate) other_outbox: Option<Finding>,
+    pub(crate) lag: Lag,
 }
 
 impl Observation {
@@ -75,6 +80,9 @@ impl Observation {
         self.read_events(outbox, depth)?;
         if depth.reads_set_up {
             self.read_set_up(outbox, depth.history)?;
+        }
+        if let Some(max_wait) = self.max_wait {
+            self.lag = audit::lag(outbox, max_wait)?;
         }
         Ok(())
     }

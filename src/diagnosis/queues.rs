@@ -1,5 +1,7 @@
-//! Judges the queues that the setting `alert_queues` names. Only `alerts`, `status` and `check` look at them, and the
-//! running relay never does.
+//! Judges the watched queues, which are those of `[[queue]]` with their dead letters, and those of `alert_queues`. Only
+//! `alerts`, `status` and `check` look at them, and the running relay never does.
+
+use std::collections::HashSet;
 
 use super::Alert;
 use crate::config::Settings;
@@ -13,48 +15,65 @@ const ITEM: &str = "queue";
 const NO_CONSUMER: &str = "no_consumer";
 const QUEUE_LENGTH: &str = "queue_length";
 
-/// One of the queues of `alert_queues`, as the broker has described it.
+/// A watched queue, as the broker has described it.
 #[derive(Clone)]
 pub(crate) struct Queue {
     pub(crate) name: String,
     /// The numbers of its ready messages and consumers, or the warning that says why they are not known.
     pub(crate) counts: Result<QueueCounts, Finding>,
+    pub(super) is_missing: bool,
+}
+
+fn watched(settings: &Settings) -> Vec<String> {
+    let declared =
+        settings.queues.iter().flat_map(|queue| [&queue.name].into_iter().chain(&queue.dead_letters));
+    let mut seen = HashSet::new();
+    declared.chain(&settings.alert_queues).filter(|name| seen.insert(*name)).cloned().collect()
 }
 
 /// Asks for the queues. Call it before the session publishes anything.
 pub(crate) fn read(session: &mut Session, settings: &Settings) -> Vec<Queue> {
-    let states = session.count_queues(&settings.alert_queues);
-    let queue =
-        |(name, state): (&String, _)| Queue { name: name.clone(), counts: counts(name, state, settings) };
-    settings.alert_queues.iter().zip(states).map(queue).collect()
+    let names = watched(settings);
+    let states = session.count_queues(&names);
+    let queue = |(name, state): (String, _)| Queue {
+        is_missing: matches!(state, QueueState::Missing(_)),
+        counts: counts(&name, state, settings),
+        name,
+    };
+    names.into_iter().zip(states).map(queue).collect()
 }
 
-/// Returns the queue's alert, if it raises one.
-pub(super) fn alert(Queue { name, counts }: &Queue, settings: &Settings) -> Option<Alert> {
+/// Returns the queue's alert, if it raises one. `without_rows` are the consumers whose inbox cannot show a delay yet.
+pub(super) fn alert(
+    Queue { name, counts, .. }: &Queue,
+    without_rows: &[String],
+    settings: &Settings,
+) -> Option<Alert> {
     let finding = match counts {
-        Ok(counts) => backlog(name, *counts, settings)?,
+        Ok(counts) => backlog(name, *counts, without_rows, settings)?,
         Err(unknown) => unknown.clone(),
     };
     Some(Alert { finding: finding.fatal_if(true), queue: Some(name.clone()) })
 }
 
 /// Returns a finding for each queue. It is a warning if that queue would raise an alert.
-pub(super) fn findings(session: &mut Session, settings: &Settings) -> Vec<Finding> {
-    let finding = |Queue { name, counts }| match counts {
-        Ok(counts) => match backlog(&name, counts, settings) {
+pub(super) fn findings(queues: &[Queue], settings: &Settings) -> Vec<Finding> {
+    let finding = |Queue { name, counts, .. }: &Queue| match counts {
+        Ok(counts) => match backlog(name, *counts, &[], settings) {
             Some(warning) => Finding { item: ITEM, ..warning },
-            None => Finding::ok(ITEM, described(&name, counts)),
+            None => Finding::ok(ITEM, described(name, *counts)),
         },
-        Err(unknown) => unknown,
+        Err(unknown) => unknown.clone(),
     };
-    read(session, settings).into_iter().map(finding).collect()
+    queues.iter().map(finding).collect()
 }
 
 /// Returns a warning if there is a limit, but no queue to which it applies.
 pub(super) fn needless_max(settings: &Settings) -> Option<Finding> {
-    let text = "alert_queue_max has no effect, because alert_queues names no queue";
-    let is_needless = settings.alert_queue_max.is_some() && settings.alert_queues.is_empty();
-    is_needless.then(|| Finding::warning("alerts", text, "name the queues in alert_queues"))
+    let text =
+        "alert_queue_max has no effect, because there is no [[queue]], and alert_queues names no queue";
+    let is_needless = settings.alert_queue_max.is_some() && watched(settings).is_empty();
+    is_needless.then(|| Finding::warning("alerts", text, "add a [[queue]] for each consumer"))
 }
 
 /// Returns the numbers of the queue's ready messages and consumers, or the warning that says why they are not known.
@@ -66,7 +85,7 @@ fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<QueueCo
             format!("is missing ({why})"),
             Remedy::step(
                 "if it held messages, follow docs/incident.md before you declare it; otherwise declare it, \
-                 or correct the setting alert_queues; see:",
+                 or correct its name in the configuration; see:",
                 list,
             ),
         ),
@@ -87,14 +106,25 @@ fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<QueueCo
 }
 
 /// Returns the alert about messages that nobody takes, or that are too many. An empty queue needs no consumer.
-fn backlog(queue: &str, counts: QueueCounts, settings: &Settings) -> Option<Finding> {
+fn backlog(
+    queue: &str,
+    counts: QueueCounts,
+    without_rows: &[String],
+    settings: &Settings,
+) -> Option<Finding> {
     let text = described(queue, counts);
     let list = rabbitmqctl("list_queues", settings).words("name messages_ready consumers");
+    // A consumer that polls, as Symfony's does, is never listed. The alert `unhandled` watches it instead, if it can.
+    let consumer =
+        settings.queue(queue).filter(|queue| queue.is_parallel).and_then(|queue| queue.consumer.as_ref());
+    let may_poll = consumer.is_some_and(|name| !without_rows.contains(name))
+        && !settings.deletes_confirmed()
+        && !settings.ignores_alert(super::consumers::UNHANDLED);
     // A site that has switched off the first alert still wants the second one for such a queue.
-    if counts.ready > 0 && counts.consumers == 0 && !settings.ignores_alert(NO_CONSUMER) {
+    if counts.ready > 0 && counts.consumers == 0 && !may_poll && !settings.ignores_alert(NO_CONSUMER) {
         let remedy = Remedy::step(
-            "start its consumer; if it is a dead-letter queue, fix the cause, and move the messages back \
-             or delete them (docs/incident.md); see:",
+            "start its consumer, or read its log; if it is a dead-letter queue, fix the cause, and move the messages \
+             back or delete them (docs/incident.md); see:",
             list,
         );
         return Some(Finding::warning(NO_CONSUMER, text, remedy));
@@ -126,7 +156,7 @@ pub(crate) fn in_words(QueueCounts { ready, consumers }: QueueCounts) -> String 
     format!("{ready} ready {messages} and {consumers}")
 }
 
-fn rabbitmqctl(command: &'static str, settings: &Settings) -> ShellCommand {
+pub(super) fn rabbitmqctl(command: &'static str, settings: &Settings) -> ShellCommand {
     ShellCommand::new("rabbitmqctl").words(command).flag("-p", publisher::vhost(settings.amqp_url.expose()))
 }
 
@@ -148,7 +178,7 @@ mod tests {
         ] {
             let settings =
                 Settings { alert_queue_max: max, alert_ignore: vec![ignored.into()], ..Settings::defaults() };
-            let item = backlog("q", QueueCounts { ready, consumers }, &settings).map(|alert| alert.item);
+            let item = backlog("q", QueueCounts { ready, consumers }, &[], &settings).map(|alert| alert.item);
             assert_eq!(item, expected, "{ready} ready, {consumers} consumers, {max:?}, {ignored:?}");
         }
     }

@@ -1,4 +1,4 @@
-//! Checks both servers, the table, its relays, the sources and the named queues once, for `outboxd alerts`.
+//! Checks both servers, the table, its relays, the sources, the queues and the inboxes once, for `outboxd alerts`.
 //! `alerts.rs` and `queues.rs` judge what it finds.
 
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl Verdict {
         let table = &settings.database.table;
         let late_after = alerts::late_after(wait_max, settings.interval);
         let mut findings = Vec::new();
-        let mut seen = Observation { late_after, ..Observation::default() };
+        let mut seen = Observation { late_after, max_wait: Some(wait_max), ..Observation::default() };
         let broker = check_broker(settings, &mut findings, &mut seen.queues);
         seen.broker = broker.clone().ok();
         let database = Outbox::with(settings).together(|outbox| {

@@ -105,20 +105,27 @@ pub(super) fn of_once(run: &LastRun, last_success: Option<f64>) -> String {
     out.0
 }
 
-/// Returns the metrics text of `outboxd audit`. `audited` is `None` if the audit failed.
-pub(crate) fn of_audit(consumer: &str, audited: Option<&Audited>) -> String {
+/// Returns the metrics text of `outboxd audit`. A consumer's result is `None` if its audit failed.
+pub(crate) fn of_audit(results: &[(&str, Option<&Audited>)]) -> String {
     let mut out = Text::default();
-    let mut gauge = |metric, value: u64| out.labelled(metric, "consumer", [(consumer, value)]);
-    gauge("outboxd_audit_success", audited.is_some_and(|audited| audited.undecided() == 0).into());
-    gauge("outboxd_audit_timestamp_seconds", unix(SystemTime::now()) as u64);
-    if let Some(audited) = audited {
-        gauge("outboxd_audit_missing_events", audited.missing);
-        gauge("outboxd_audit_expired_events", audited.expired);
-        gauge("outboxd_audit_handled_events", audited.handled);
-        gauge("outboxd_audit_on_their_way_events", audited.on_their_way);
-        gauge("outboxd_audit_not_known_events", audited.not_known);
-        gauge("outboxd_audit_other_events", audited.other);
-    }
+    let mut of_all = |metric, value: &dyn Fn(Option<&Audited>) -> Option<u64>| {
+        let samples = Vec::from_iter(
+            results.iter().filter_map(|(consumer, audited)| Some((*consumer, value(*audited)?))),
+        );
+        if !samples.is_empty() {
+            out.labelled(metric, "consumer", samples);
+        }
+    };
+    of_all("outboxd_audit_success", &|audited| {
+        Some(audited.is_some_and(|audited| audited.undecided() == 0).into())
+    });
+    of_all("outboxd_audit_timestamp_seconds", &|_| Some(unix(SystemTime::now()) as u64));
+    of_all("outboxd_audit_missing_events", &|audited| Some(audited?.missing));
+    of_all("outboxd_audit_expired_events", &|audited| Some(audited?.expired));
+    of_all("outboxd_audit_handled_events", &|audited| Some(audited?.handled));
+    of_all("outboxd_audit_on_their_way_events", &|audited| Some(audited?.on_their_way));
+    of_all("outboxd_audit_not_known_events", &|audited| Some(audited?.not_known));
+    of_all("outboxd_audit_other_events", &|audited| Some(audited?.other));
     out.0
 }
 

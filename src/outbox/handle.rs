@@ -92,6 +92,13 @@ impl Outbox {
         let sharing = Sharing(self);
         work(sharing.0)
     }
+
+    /// Ends the transaction that the questions so far have shared, before a long wait. Later questions share a new one.
+    pub(crate) fn end_shared_transaction(&mut self) {
+        let is_sharing = self.pool.is_sharing;
+        self.pool.stop_sharing();
+        self.pool.is_sharing = is_sharing;
+    }
 }
 
 /// Ends the sharing when it is dropped, and so also after a panic in an application's callback.

@@ -1,4 +1,4 @@
-//! Declares the exchanges that routes ask for with `declare`. Queues and bindings are never declared.
+//! Declares the exchanges that routes ask for with `declare`. A relay declares no queue and no binding.
 //!
 //! An exchange is created only after the broker has said that it is missing. So an existing exchange keeps its type
 //! and arguments, and using it needs no configure permission. A refused declare is cached like a missing exchange: its
@@ -16,7 +16,7 @@ use super::amiquip::convert::{ACCESS_REFUSED, ChannelError, Closed, PRECONDITION
 use super::{Job, LookupResult, Session, lost};
 
 /// The reason why a reply code is only a guess; see `non_latin.rs`.
-const UNREPORTED: &str = "RabbitMQ cannot report errors for names with characters outside Latin-1";
+pub(super) const UNREPORTED: &str = "RabbitMQ cannot report errors for names with characters outside Latin-1";
 
 impl Session {
     /// Declares each missing exchange that a route names and asks to have declared, so that consumers can bind their
@@ -132,7 +132,7 @@ impl Session {
 
     /// Returns the broker's error if it has refused a request. If the connection has ended instead, every job gets its
     /// outcome and an error is returned.
-    fn refusal_of(&mut self, answer: Result<(), Closed>) -> Result<Option<ChannelError>> {
+    pub(super) fn refusal_of(&mut self, answer: Result<(), Closed>) -> Result<Option<ChannelError>> {
         match answer {
             Ok(()) => Ok(None),
             Err(Closed::Channel(error)) => Ok(Some(error)),

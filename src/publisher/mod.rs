@@ -40,6 +40,7 @@ mod session;
 mod state;
 mod suspects;
 mod token_expiry;
+pub(crate) mod topology;
 mod window;
 mod worker;
 

@@ -7,7 +7,7 @@
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let builder = Settings::builder("postgres://shop@localhost/shop", "amqp://shop@localhost");
-//! // Give the audit and the replay the relay's own settings, so that all three use the same routes.
+//! // Give the audit and the replay the relay's own settings, with its routes and the consumer's [[queue]].
 //! let settings = builder.toml(&std::fs::read_to_string("outboxd.toml")?)?.build()?;
 //!
 //! let audit = Audit::new("billing");
@@ -98,6 +98,12 @@ pub struct Replayed {
     /// The number of events that this run has left out, because their route sends them straight to another queue. That
     /// is no failure. Such an event is sent if the replay names it, its type, or the pattern of its route.
     pub other: u64,
+    /// The number of events that the replay names, and that this run has left out because they reach only other
+    /// [queues of the settings](crate::config::NewQueue). This happens only if the settings have the replay's queue
+    /// too.
+    pub for_others: u64,
+    /// The row ids of the first ten of those events.
+    pub for_others_rows: Vec<i64>,
     /// The number of events that cannot be sent, because they are invalid or the broker rejected them. If this run
     /// resumes interrupted runs, their counts are included.
     pub refused: u64,
@@ -225,17 +231,18 @@ pub(crate) fn open_outbox(settings: &Settings) -> Result<Outbox> {
 }
 
 impl Replayed {
-    /// Returns whether the replay reached its end with no event gone, expired, erased, overtaken, refused, dropped,
-    /// postponed or unaccounted for.
+    /// Returns whether the replay reached its end with no event gone, for others, expired, erased, overtaken, refused,
+    /// dropped, postponed or unaccounted for.
     pub fn is_complete(&self) -> bool {
         self.gone == 0 && !self.leaves_work()
     }
 
     /// Returns whether the queue may lack events that the outbox still has.
     pub(crate) fn leaves_work(&self) -> bool {
-        let Self { expired, erased, overtaken, refused, dropped, postponed, unaccounted, .. } = self;
+        let Self { for_others, expired, erased, overtaken, refused, dropped, postponed, unaccounted, .. } =
+            self;
         self.stopped.is_some()
-            || expired + erased + overtaken + refused + dropped + postponed + unaccounted > 0
+            || for_others + expired + erased + overtaken + refused + dropped + postponed + unaccounted > 0
     }
 }
 

@@ -27,7 +27,7 @@ impl Rows {
         self.blocks.iter().flat_map(|(high, lows)| lows.iter().map(move |low| (high << 16) | i64::from(*low)))
     }
 
-    pub(super) fn is_named(&self) -> bool {
+    pub(crate) fn is_named(&self) -> bool {
         self.name.is_some()
     }
 

@@ -24,7 +24,7 @@ use crate::publisher::{self, CLOSE_MAX, Job, JobId, JobResult, NodeOrder, QueueC
 /// If the replay has a list of row ids, it looks them up in batches of this size.
 const ROWS_AT_ONCE: usize = 900;
 
-/// The result names at most this many refused events, and as many erased ones.
+/// The result names at most this many events for each reason for which it has left some.
 const ROWS_SHOWN: usize = 10;
 
 /// A checkpoint stores at most this many ordering keys that are blocked by a refused event.
@@ -501,6 +501,12 @@ impl ReplayRun<'_> {
                 ReplayOutcome::Sent => {}
                 ReplayOutcome::Expired => replayed.expired += 1,
                 ReplayOutcome::ForAnotherQueue => replayed.other += 1,
+                ReplayOutcome::ForOtherConsumers => {
+                    replayed.for_others += 1;
+                    if replayed.for_others_rows.len() < ROWS_SHOWN {
+                        replayed.for_others_rows.push(event.id);
+                    }
+                }
                 ReplayOutcome::Secret => {
                     replayed.erased += 1;
                     if replayed.erased_rows.len() < ROWS_SHOWN {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use super::Replay;
 use crate::config::OnDead;
 use crate::config::Settings;
+use crate::config::queue::Queue;
 use crate::event::Row;
 use crate::event::{Event, real_key};
 use crate::message::properties::ORIGIN;
@@ -24,6 +25,8 @@ pub(super) enum ReplayOutcome {
     Expired,
     /// The event's route sends it to another queue, and nobody has asked for this event or its type.
     ForAnotherQueue,
+    /// The replay names the event, but by the configuration it reaches only other queues.
+    ForOtherConsumers,
     /// The event is secret, so only the consumer of its route may get it. Its payload is erased, or will be soon.
     Secret,
     /// The consumer has handled a later event of this event's key, or may have.
@@ -81,6 +84,8 @@ impl ReplayWindow {
                 let is_blocked = is_held && config.on_dead == OnDead::Block;
                 let built = if is_for_another_queue(event, replay, config) {
                     Err(ReplayOutcome::ForAnotherQueue)
+                } else if is_for_other_consumers(event, replay, config) {
+                    Err(ReplayOutcome::ForOtherConsumers)
                 } else if has_mark(&event.headers, SECRET) || has_mark(&event.headers, ERASED) {
                     Err(ReplayOutcome::Secret)
                 } else if key.is_some_and(|key| replay.overtaken.may_include(key)) {
@@ -118,11 +123,28 @@ impl ReplayWindow {
     }
 }
 
+fn has_ids(replay: &Replay) -> bool {
+    replay.rows.is_some() || !replay.filter.events.is_empty()
+}
+
 /// Returns whether only a wide selection has taken an event whose route names another queue than the replay's.
 fn is_for_another_queue(event: &Event, replay: &Replay, config: &Settings) -> bool {
-    let has_ids = replay.rows.is_some() || !replay.filter.events.is_empty();
     let queue = config.routing.only_queue(event, &replay.filter.event_types);
-    !has_ids && queue.is_some_and(|queue| queue != replay.queue)
+    !has_ids(replay) && queue.is_some_and(|queue| queue != replay.queue)
+}
+
+/// Returns whether a listed event reaches other declared queues, and not the replay's. That happens if one consumer's
+/// audit is piped to the queue of another. A binding's `since` does not count here, so that a consumer can get earlier
+/// events.
+fn is_for_other_consumers(event: &Event, replay: &Replay, config: &Settings) -> bool {
+    // Nothing depends on the bindings of a queue that others declare and that has no inbox, so they may be incomplete.
+    let is_described = |queue: &&Queue| queue.is_ours || queue.consumer.is_some();
+    let Some(own) = config.queue(&replay.queue).filter(is_described).filter(|_| has_ids(replay)) else {
+        return false;
+    };
+    let Ok(destination) = config.routing.route(&event.event_type).address(event) else { return false };
+    let reaches = |queue: &Queue| queue.bindings_for(&destination).next().is_some();
+    !reaches(own) && config.queues.iter().any(reaches)
 }
 
 /// Builds the event's message as a relay would, but addressed only to the replay's queue. If the event cannot be sent,

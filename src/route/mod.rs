@@ -6,6 +6,7 @@
 mod mistakes;
 pub(crate) mod placeholders;
 mod table;
+pub(crate) mod topic;
 
 pub(crate) use mistakes::{COMPARED_MAX, Mistake, has_foreign_wildcard, mistakes};
 pub use table::Declare;

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::fleet::Fleet;
 use crate::harness::{Database, Postgres, PostgresOptions};
 use crate::ledger::{Audit, Millis, Receipt};
-use crate::setting::{KEPT, OPERATOR, STALLING};
+use crate::setting::{OPERATOR, STALLING};
 
 pub struct Inbox {
     pub database: Database,
@@ -26,12 +26,19 @@ impl Inbox {
     /// Runs `outboxd audit` for the consumer of a queue, which has the queue's name.
     pub fn audit(&self, fleet: &Fleet<'_>, consumer: &str) -> Audit {
         let (url, types) = (self.database.url.as_str(), format!("{consumer}*"));
-        let mut words = vec!["audit", "--consumer", consumer, "--inbox-url", url, "--grace", "0s", "--json"];
-        // The audit of `KEPT` gets no `--type`, so it has to find the event types by itself.
-        if consumer != KEPT {
-            words.extend(["--type", &types]);
-        }
-        // The audit cannot infer a binding from routing keys that differ for each order.
+        let mut words = vec![
+            "audit",
+            "--consumer",
+            consumer,
+            "--inbox-url",
+            url,
+            "--type",
+            &types,
+            "--grace",
+            "0s",
+            "--json",
+        ];
+        // This consumer's routing keys differ for each order, so its types do not decide where an event goes.
         if consumer == STALLING {
             words.extend(["--routing-key", "#"]);
         }

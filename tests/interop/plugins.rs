@@ -104,20 +104,18 @@ fn three_consumers_share_the_orders_and_handle_the_events_of_each_in_sequence() 
         panic!("the steps must have four blocks")
     };
     let (rabbit, mut world) = shop();
-    let declare = |script: &str| {
-        let output = Proc::run(PYTHON, &["-c", script], &world.env(), DEADLINE);
-        assert_eq!(output.code, Some(0), "{output:?}");
-    };
-    let script = include_str!("../../packaging/declare.py");
-    declare(script);
+    let declared = world.outboxd(&["declare", "--config", "packaging/recommended.toml"]);
+    assert_eq!(declared.code, Some(0), "{declared:?}");
 
     follow(&rabbit, plugin);
-    let replaced = "declare_queue(\"billing\", dead_letters=\"billing.dead\")\nchannel.queue_bind(\"billing\", \"orders\", \"order.#\")";
-    declare(&script.replace(replaced, queues));
+    let output = Proc::run(PYTHON, &["-c", queues], &world.env(), DEADLINE);
+    assert_eq!(output.code, Some(0), "{output:?}");
     follow(&rabbit, permissions);
-    world.configure(config);
+    let first_queue = &config[config.find("[[queue]]").unwrap()..];
+    let other_queues = ["billing.2", "billing.3"].map(|queue| first_queue.replace("billing.1", queue));
+    world.configure(&format!("{config}{}", other_queues.concat()));
     assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
-    world.sql(code_blocks("Create the inbox")[1]);
+    world.sql(code_blocks("Create the inbox")[0]);
     let consumers_url = url("billing", &rabbit);
     let consumers = ["billing.1", "billing.2", "billing.3"].map(|queue| {
         let program = code_blocks("A whole consumer")[0]
@@ -143,4 +141,6 @@ fn three_consumers_share_the_orders_and_handle_the_events_of_each_in_sequence() 
     }
     let alerts = world.outboxd(&["alerts", "--config", world.config_path(), "--amqp-url", &relays_url]);
     assert_eq!((alerts.code, alerts.stdout.as_str()), (Some(0), ""), "{alerts:?}");
+    let audit = world.outboxd(&["audit", "--config", world.config_path(), "--grace", "0s"]);
+    assert!(audit.code == Some(0) && audit.stdout.contains("401 handled"), "{audit:?}");
 }

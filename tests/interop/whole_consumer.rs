@@ -50,7 +50,7 @@ impl Billing {
         let mut world = World::on(postgres.database_from("outbox", init), amqp_url);
         assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
         roles::create_as_printed(&world.database);
-        world.sql(code_blocks("Create the inbox")[1]);
+        world.sql(code_blocks("Create the inbox")[0]);
         world.sql(manual::blocks_under(include_str!("../../docs/deploy.md"), "8. Run the consumer")[0]);
         declare_printed_queue(&world.broker, QUEUE);
         world.configure(&format!("[[route]]\nevent_type = '*'\nexchange = ''\nrouting_key = '{QUEUE}'"));
@@ -239,7 +239,7 @@ fn an_exception_ends_the_consumer_with_a_failure_and_the_order_holds_after_a_res
 }
 
 #[test]
-fn the_consumer_skips_an_event_that_always_fails_once_its_id_is_in_the_inbox() {
+fn the_consumer_skips_an_event_that_always_fails_once_it_is_given_up() {
     for program in [WITH_PIKA, WITH_AMQPLIB] {
         let mut billing = Billing::new(program);
         let mut expected = billing.publish([7]);
@@ -249,7 +249,11 @@ fn the_consumer_skips_an_event_that_always_fails_once_its_id_is_in_the_inbox() {
         let event_id = billing.world.row(2).event_id;
         let printed = code_blocks("If a message always fails")[0];
         let give_up = printed.replace("01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W", &event_id);
-        billing.world.sql(&format!("set role outbox_consumer; {give_up} reset role"));
+        let output = crate::world::run_in_shell(
+            &give_up,
+            &[("DATABASE_URL", &billing.world.database.url_as("outbox_oncall"))],
+        );
+        assert_eq!(output.code, Some(0), "{output:?}");
         expected.remove(1);
         let _consumer = billing.start();
         billing.assert_entries_become(&expected);

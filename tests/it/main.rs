@@ -27,6 +27,7 @@ mod deploy;
 mod events;
 mod monitoring;
 mod operating;
+mod queues;
 mod relay;
 mod released;
 mod rust;

@@ -145,7 +145,6 @@ mod slow {
         follow_after(&mut shell, &world, after.split_once("```\n").unwrap().1);
 
         let consumers = include_str!("../../docs/consumers.md");
-        follow_after(&mut shell, &world, consumers);
         world.sql(manual::block(consumers, "sql"));
         fs::write(clone.path().join("billing.py"), manual::block(consumers, "python")).unwrap();
         let mut consumer = start(&shell, &world, &format!("/usr/bin/{}", manual::block(consumers, "sh")));

@@ -1,6 +1,8 @@
 //! The `outboxd audit` command. It prints the missing events as they are found, so that its memory use does not grow
 //! with their number.
 
+mod doubts;
+
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -8,23 +10,21 @@ use clap::{ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::filter;
-use super::inbox_url;
-use super::no_match;
-use super::report::{events, fields, merged, overtaken_keys};
+use super::report::{events, fields, merged};
 use crate::cli::document;
 use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{self, examples, valued};
 use crate::cli::layout::{Cell, Line, Table, Tone};
-use crate::cli::print;
 use crate::cli::progress::{self, Progress};
-use crate::config::Problems;
+use crate::cli::{inbox_url, print};
 use crate::config::read::Input;
+use crate::config::{Problems, Settings};
 use crate::diagnosis::peers;
-use crate::error::Result;
+use crate::error::{Error, Kind, Result};
 use crate::monitoring::{file, of_audit};
-use crate::outbox::{Audit, Audited, Missing, Outbox};
-use crate::text;
+use crate::outbox::{Audit, Audited, Missing, Outbox, When};
+use crate::shell;
 
 /// The clap ids of `--grace`, `--routing-key` and `--metrics-file`. They differ from the relay's settings of the same
 /// names, so that an audit that shares the relay's configuration file does not use those settings.
@@ -39,16 +39,15 @@ pub(super) fn command() -> Command {
         .about("List the PUBLISHED events that are missing from a consumer's inbox table")
         .arg(
             valued("consumer", "consumer", "NAME")
-                .required(true)
-                .help("the consumer's name, as stored in the table event_inbox"),
+                .help("only this consumer, as named in its inbox [all those of [[queue]]]"),
         )
         .arg(inbox_url::flag())
         .arg(
             valued(GRACE, "grace", "TIME")
                 .value_parser(filter::duration)
-                .help("events published this recently do not count as missing yet [1m]"),
+                .help("events published this recently do not count as missing yet [max_wait, or 1m]"),
         )
-        .arg(filter::after())
+        .arg(filter::after().requires("consumer"))
         .arg(filter::json())
         .arg(
             valued(METRICS_FILE, "metrics-file", "FILE")
@@ -63,66 +62,160 @@ pub(super) fn command() -> Command {
                     .help_heading("Which events")
                     .help("only events with this routing key; * and # are wildcards; may be repeated"),
             )
-            .mut_arg("filter_limit", |arg| arg.help("stop after N missing events"));
+            .mut_arg("filter_limit", |arg| arg.help("stop after N missing events of a consumer"));
     filter::with_settings(command, &["retention"]).after_help(examples(
-        "outboxd audit --consumer billing --type 'order.*' --since 1d",
-        "outboxd audit --consumer billing --type 'order.*' --json | outboxd replay --to billing --ids -",
+        "outboxd audit --since 1d",
+        "outboxd audit --consumer billing --json | outboxd replay --to billing --ids -",
     ))
 }
 
 pub(super) fn audit(matches: &ArgMatches, environment: &Environment) -> std::result::Result<Exit, Problems> {
-    let mut audit = Audit::new(filter::one::<String>(matches, "consumer").unwrap_or_default());
-    audit.filter = filter::read(matches);
-    if let Err(error) = filter::refuse_times(&audit.filter) {
+    if let Err(error) = filter::refuse_times(&filter::read(matches)) {
         return Ok(super::ended(Err(error)));
     }
-    audit.routing_keys = filter::many(matches, ROUTING_KEY);
-    audit.grace = filter::one(matches, GRACE).unwrap_or(audit.grace);
-    audit.after = filter::one(matches, "after");
-    audit.limit = filter::limit(matches);
+    let named = filter::one::<String>(matches, "consumer");
+    let config = crate::cli::settings::gather("audit", matches, environment).read(Input::for_operator);
+    let config = config.map(|config| inbox_url::apply(config, matches, environment));
+    let consumers = match (&named, &config) {
+        (Some(consumer), _) => vec![consumer.as_str()],
+        (None, Ok(config)) => config.consumers().into_iter().map(|(name, _)| name).collect(),
+        (None, Err(_)) => Vec::new(),
+    };
 
-    let operator = crate::cli::settings::gather("audit", matches, environment).read(Input::for_operator);
-    let result = operator.and_then(|config| {
-        audit.inbox = inbox_url::read(matches, environment, &config.database)?;
-        Ok(list_missing(&mut Outbox::with(&config), &audit, matches.get_flag("json")))
-    });
+    let mut results = Vec::new();
+    let mut exit = Exit::Configuration;
+    if let Ok(config) = &config {
+        let audits = Vec::from_iter(consumers.iter().map(|consumer| read(matches, config, consumer)));
+        exit = super::ended(audit_each(config, &audits, matches.get_flag("json"), &mut results));
+    }
 
-    let mut done = Exit::Done;
     if let Some(path) = filter::one::<PathBuf>(matches, METRICS_FILE) {
-        let audited = if let Ok(Ok(audited)) = &result { Some(audited) } else { None };
-        if let Err(error) = file::write(&path, &of_audit(&audit.consumer, audited)) {
-            print::error(error);
-            done = Exit::Lost;
+        let audited = results.iter().map(Option::as_ref).chain(std::iter::repeat(None));
+        // Without a consumer, the old file stays, and its timestamps raise the alert.
+        if !consumers.is_empty() {
+            if let Err(error) =
+                file::write(&path, &of_audit(&Vec::from_iter(consumers.iter().copied().zip(audited))))
+            {
+                print::error(error);
+                exit = if exit == Exit::Done { Exit::Lost } else { exit };
+            }
         }
     }
-    let exit = result?.map(|audited| if audited.is_clean() { done } else { Exit::Incomplete });
-    Ok(super::ended(exit))
+    config.as_ref().map(|_| exit).map_err(Clone::clone)
 }
 
-/// Runs the audit, and prints the missing events and the summary. On an error, the JSON document is left open, so that
-/// [`document::fail`] can add the error and close it.
-fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Audited> {
-    if as_json {
-        document::open();
+fn read(matches: &ArgMatches, config: &Settings, consumer: &str) -> Audit {
+    let mut audit = Audit::new(consumer);
+    let grace = filter::one(matches, GRACE);
+    audit.filter = filter::read(matches);
+    audit.routing_keys = filter::many(matches, ROUTING_KEY);
+    audit.grace = grace.unwrap_or(audit.grace);
+    audit.waits_as_queues_say = grace.is_none() && config.queues_of(consumer).next().is_some();
+    audit.is_one_of_all = !matches.contains_id("consumer");
+    // The events of the last `max_wait` cannot be missing yet, and may fill the whole period of a nightly job.
+    if let (Some(When::Ago(period)), true) =
+        (&mut audit.filter.published_since, audit.is_one_of_all && grace.is_none())
+    {
+        let max_wait = config.queues_of(consumer).filter_map(|queue| queue.max_wait).max();
+        *period = period.saturating_add(max_wait.unwrap_or_default());
     }
-    filter::warn_of_unknown_types(outbox, &audit.filter)?;
-    if !audit.routing_keys.is_empty() && peers::other_routes(outbox)?.is_some() {
-        print::warning(
-            "a running relay has different routes than this audit, so --routing-key may select the wrong \
-             events; name the relay's configuration with --config",
+    audit.after = filter::one(matches, "after");
+    audit.limit = filter::limit(matches);
+    audit
+}
+
+/// Runs the audits, and adds their results to `results`. Among all consumers, one that fails does not stop the others.
+fn audit_each(
+    config: &Settings,
+    audits: &[Audit],
+    as_json: bool,
+    results: &mut Vec<Option<Audited>>,
+) -> Result<Exit> {
+    let Some(first) = audits.first() else {
+        let remedy = "name the relay's configuration with --config, and give it a [[queue]] for each consumer \
+            (docs/queues.md); or name one consumer with --consumer, and its events with --type";
+        return Err(
+            Error::new(Kind::Configuration, "no [[queue]] has a consumer with an inbox").with_remedy(remedy)
         );
+    };
+    let mut outbox = Outbox::with(config);
+    let exit_of = |audited: &Audited| if audited.is_clean() { Exit::Done } else { Exit::Incomplete };
+    if !first.is_one_of_all {
+        // A mistake in the inbox's URL is reported even while the outbox cannot be reached.
+        let audit = Audit { inbox: config.inbox_of(&first.consumer)?, ..first.clone() };
+        if as_json {
+            document::open();
+        }
+        warn_of_flags(&mut outbox, &audit)?;
+        let audited = list_missing(&mut outbox, &audit, as_json.then_some(&document::begin_events))?;
+        document::finished();
+        let exit = exit_of(&audited);
+        results.push(Some(audited));
+        return Ok(exit);
     }
 
+    warn_of_flags(&mut outbox, first)?;
+    if as_json {
+        document::finished();
+        print::line(r#"{"command":"audit","consumers":["#);
+    }
+    let mut failure = None;
+    for (audit, index) in audits.iter().zip(0..) {
+        if as_json {
+            print::text(if index == 0 { r#"{"events":["# } else { r#",{"events":["# });
+        } else if index > 0 {
+            print::lines([Line::default()]);
+        }
+        let result = list_missing(&mut outbox, audit, as_json.then_some(&String::new));
+        if let Err(error) = &result {
+            if as_json {
+                // The second `events` overrides the first, so that a partial list cannot pass for a complete one.
+                let fields =
+                    json!({ "consumer": audit.consumer, "error": error.to_string(), "events": null })
+                        .to_string();
+                print::line(format_args!("],{}", fields.trim_start_matches('{')));
+            }
+            print::error_line(
+                Line::default().error(&error.clone().after(&format!("cannot audit {}", audit.consumer))),
+            );
+            failure.get_or_insert(Exit::from(error.kind()));
+        }
+        results.push(result.ok());
+    }
+    if as_json {
+        print::line("]}");
+    }
+    let incomplete = results.iter().flatten().map(exit_of).find(|exit| *exit != Exit::Done);
+    Ok(failure.or(incomplete).unwrap_or(Exit::Done))
+}
+
+fn warn_of_flags(outbox: &mut Outbox, audit: &Audit) -> Result<()> {
+    filter::warn_of_unknown_types(outbox, &audit.filter)?;
+    let goes_by_routes = !audit.routing_keys.is_empty() || !outbox.config.queues.is_empty();
+    if goes_by_routes && peers::other_routes(outbox)?.is_some() {
+        print::warning(
+            "a running relay has different routes than this audit, so the audit may expect the wrong events; name the \
+             relay's configuration with --config",
+        );
+    }
+    Ok(())
+}
+
+/// Runs one audit, and prints the missing events and the summary. For JSON, `opening` returns the text that precedes
+/// the first event. On an error, the JSON is left open, so that the caller can add the error and close it.
+fn list_missing(outbox: &mut Outbox, audit: &Audit, opening: Option<&dyn Fn() -> String>) -> Result<Audited> {
     let progress = Progress::start("checked");
     let mut has_events = false;
     let mut table = None;
     let mut reached = None;
     let result = outbox.audit(audit, |missing, so_far| {
         if !missing.is_empty() {
-            progress::above(|| match (as_json, print::terminal()) {
-                (true, _) => print_as_json(missing, has_events),
-                (false, None) => print_in_fixed_columns(missing, has_events),
-                (false, Some(_)) => print_in_table(missing, &mut table),
+            progress::above(|| match (opening, print::terminal()) {
+                (Some(opening), _) => {
+                    print_as_json(missing, &if has_events { ",".into() } else { opening() + "\n " })
+                }
+                (None, None) => print_in_fixed_columns(missing, has_events),
+                (None, Some(_)) => print_in_table(missing, &mut table),
             });
             has_events = true;
         }
@@ -134,146 +227,35 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
     });
     drop(progress);
     if let (Err(_), Some(after)) = (&result, reached) {
-        print::error(format_args!("the audit is not complete; continue with --after {after}"));
+        print::error(format_args!("the audit is not complete; continue with {}", continuation(audit, after)));
     }
     let audited = result?;
 
-    if as_json {
+    if let Some(opening) = opening {
         let counts = counts_json(audit, &audited).to_string();
-        let opening = if has_events { String::new() } else { document::begin_events() };
+        let opening = if has_events { String::new() } else { opening() };
         print::line(format_args!("{opening}],{}", counts.trim_start_matches('{')));
     } else {
         let gap = has_events.then(Line::default);
         print::lines(gap.into_iter().chain(summary(audit, &audited)).collect::<Vec<_>>());
     }
-    document::finished();
-
-    warn(audit, &audited);
-    if audited.checked() + audited.other == 0 && audit.filter.ordering_key.is_some() && audit.after.is_none()
-    {
-        print::warning(format_args!("no event matches all flags; {}", no_match::EXACT_KEY));
-    }
-    explain_undecided(audit, &audited);
+    doubts::explain(audit, &audited);
     Ok(audited)
 }
 
-/// Prints which events the audit left out, and which of its counts are uncertain. This goes to standard error, so that
-/// the user sees it even if standard output is piped.
-fn warn(audit: &Audit, audited: &Audited) {
-    let Audited { on_their_way, other, .. } = *audited;
-    // Events whose id was used before get a message of their own.
-    let not_known = audited.not_known - audited.reused;
-
-    let mut left_out = Vec::new();
-    if on_their_way > 0 {
-        let grace = humantime::format_duration(audit.grace);
-        left_out.push(format!(
-            "{on_their_way} possibly still on their way, because they were published within the last \
-             {grace} (see --grace)"
-        ));
-    }
-    if not_known > 0 {
-        left_out.push(format!(
-            "{not_known} that cannot be judged, because they were due before the inbox's beginning or its cutoff, or \
-             before the consumer first handled their type (see --since)"
-        ));
-    }
-    if other > 0 {
-        left_out.push(format!("{other} of a type or destination that may not be meant for this consumer"));
-    }
-    if !left_out.is_empty() {
-        let total = events(on_their_way + not_known + other);
-        print::note(format_args!("left out {total}: {}", left_out.join("; ")));
-    }
-
-    warn_of_uncertain_counts(audited);
-    warn_of_overtaken_keys(audited);
-    if !audit.routing_keys.is_empty() && audited.checked() + other == 0 {
-        print::warning(
-            "--routing-key matches no event that the other flags select; routing keys are computed \
-             from this command's routes, which must be the relay's",
-        );
-    }
+/// Returns the flags that continue an audit after a row.
+fn continuation(audit: &Audit, after: i64) -> String {
+    let consumer = if audit.is_one_of_all {
+        format!("--consumer {} ", shell::word(&audit.consumer))
+    } else {
+        String::new()
+    };
+    format!("{consumer}--after {after}")
 }
 
-fn warn_of_uncertain_counts(audited: &Audited) {
-    if audited.unproven > 0 {
-        let count = events(audited.unproven);
-        print::warning(format_args!(
-            "counted {count} as missing, although the consumer has handled no earlier event of their \
-             type and destination; check whether its queue was already bound when they were published"
-        ));
-    }
-    if audited.maybe_purged > 0 {
-        let count = events(audited.maybe_purged);
-        print::warning(format_args!(
-            "counted {count} as missing, although they were written before the inbox's oldest row or its cutoff; \
-             they may have been handled, if their inbox rows have been deleted since"
-        ));
-    }
-}
-
-fn warn_of_overtaken_keys(audited: &Audited) {
-    let Some(keys) = text::counted(audited.overtaken, "ordering key", "ordering keys") else { return };
-    print::warning(format_args!(
-        "for {keys}, the consumer has handled a later event than a missing one, so a replay would deliver an old \
-         state last: {}; replay leaves their events unless it has --allow-overtaken; see docs/audit.md",
-        overtaken_keys(&audited.overtaken_keys())
-    ));
-}
-
-/// Prints why some events may be missing although they are not listed, and how to get a decision about them.
-fn explain_undecided(audit: &Audit, audited: &Audited) {
-    if audited.maybe_expected > 0 {
-        let count = events(audited.maybe_expected);
-        let examples = audited.maybe_expected_examples.iter().cloned().collect::<Vec<_>>().join(", ");
-        let why = match (audit.filter.event_types.is_empty(), audit.routing_keys.is_empty()) {
-            (true, true) => {
-                "the consumer had handled no event of their type and destination before, so only its queue's \
-                 bindings can tell; name its types with --type"
-            }
-            (false, true) => {
-                "their type does not show whether they reach the consumer's queues; add --routing-key for each \
-                 binding key of those queues, and for the name of each queue that gets events directly; or, if a \
-                 route sends a type straight to one of those queues, add --type with exactly that type"
-            }
-            (_, false) => {
-                "their route names a queue, or their row an exchange, that may not be the consumer's; if it is, \
-                 give --routing-key the queue's exact name, or add --type for such an exchange; otherwise name \
-                 only the consumer's types with --type"
-            }
-        };
-        print::error(format_args!("{count} may be missing, such as {examples}: {why}"));
-    }
-    if audited.maybe_missing > 0 {
-        let count = events(audited.maybe_missing);
-        print::error(format_args!(
-            "{count} may be missing, but the inbox's oldest row is newer; if no inbox rows were deleted, add \
-             --since to list these events; otherwise record the time up to which rows were deleted in \
-             event_inbox_purged"
-        ));
-    }
-    if let Some(row) = audited.first_reused {
-        let count = events(audited.reused);
-        print::error(format_args!(
-            "{count} may be missing, first in row {row}: the inbox has had the event id for over a day longer than \
-             the event exists, so the consumer has probably dropped it as a duplicate; give each event an id that \
-             was never used; to have such an event handled, delete its id from the inbox, and replay the event"
-        ));
-    }
-    if let Some(row) = audited.first_unreadable {
-        let count = events(audited.unreadable);
-        print::error(format_args!(
-            "{count} may be missing, but the event id or the time cannot be read, first in row {row}; \
-             correct or delete such rows, or begin after them with --after"
-        ));
-    }
-}
-
-/// Prints one page of missing events as elements of the JSON array. `has_events` is true if earlier pages had any.
-fn print_as_json(missing: &[Missing], has_events: bool) {
+/// Prints one page of missing events as elements of the JSON array, after `opening`.
+fn print_as_json(missing: &[Missing], opening: &str) {
     let events: Vec<_> = missing.iter().map(|event| event_json(event).to_string()).collect();
-    let opening = if has_events { ",".into() } else { format!("{}\n ", document::begin_events()) };
     print::line(format_args!("{opening}{}", events.join("\n,")));
 }
 
@@ -333,7 +315,10 @@ fn summary(audit: &Audit, audited: &Audited) -> Vec<Line> {
         counts = counts.text("; ").toned(Tone::Bad, format_args!("{undecided} undecided"));
     }
 
-    let mut lines = vec![format!("types{whose}: {}", audited.types.join(", "))];
+    let mut lines = Vec::new();
+    if !audited.types.is_empty() {
+        lines.push(format!("types{whose}: {}", audited.types.join(", ")));
+    }
     if expired > 0 {
         lines.push(format!("missing events that are past their deadline: {expired}"));
     }
@@ -348,7 +333,8 @@ fn summary(audit: &Audit, audited: &Audited) -> Vec<Line> {
         let start = audited.first_row.map_or("is empty".into(), |row| format!("begins at row {row}"));
         lines.push(format!("not checked: any events that were purged from the outbox, which now {start}"));
     }
-    lines.extend(audited.next_after.map(|after| format!("there may be more: --after {after}")));
+    lines
+        .extend(audited.next_after.map(|after| format!("there may be more: {}", continuation(audit, after))));
     std::iter::once(counts).chain(lines.iter().map(Line::new)).collect()
 }
 

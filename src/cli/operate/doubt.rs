@@ -15,6 +15,9 @@ pub(super) fn refuse(command: &str, matches: &ArgMatches) -> Result<()> {
     }
     let filter = filter::read(matches);
 
+    let may_be_reason = command == "skip"
+        && matches.index_of("reason").is_some_and(|reason| matches.index_of("filter_ids") > Some(reason));
+    refuse_if(may_be_reason, "skip: put the ids before --reason, and quote a reason of several words")?;
     // Some ORMs write an empty key into every event that has none.
     refuse_if(
         filter.ordering_key.as_deref() == Some(""),

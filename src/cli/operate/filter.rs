@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-use chrono::{DateTime, FixedOffset};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use super::report::refuse_if;
 use crate::cli::flags::{duration_in, settings, switch, valued};
 use crate::cli::print;
+use crate::config::settings::form::parse_time;
 use crate::error::{Error, Kind};
 use crate::event::{Reason, last_error};
 use crate::outbox::operate::list::has_match;
@@ -240,12 +240,9 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 
 /// Parses the value of `--since` or `--until`: either a duration before now, or a time as RFC 3339 or psql writes it.
 fn when(text: &str) -> Result<When, String> {
-    // psql leaves the minutes out of an offset such as `+02`.
-    let of_psql = |_| DateTime::parse_from_str(text, "%Y-%m-%d %H:%M:%S%.f%#z");
-    match text.parse::<DateTime<FixedOffset>>().or_else(of_psql) {
-        // An earlier time is a program's value for a time that was never set, such as the year 1.
-        Ok(time) if time.timestamp() >= 0 => Ok(When::At(time.into())),
-        _ => {
+    match parse_time(text) {
+        Some(time) => Ok(When::At(time)),
+        None => {
             let expected = "expected a duration, such as 2h, or a time with its zone, such as \
                 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00";
             duration_in(text, ..=TIME_MAX, expected).map(When::Ago)

@@ -5,7 +5,7 @@ mod audit;
 mod change;
 mod doubt;
 mod filter;
-mod inbox_url;
+mod give_up;
 mod list;
 mod no_match;
 mod purge;
@@ -18,7 +18,7 @@ mod skip;
 use clap::{ArgMatches, Command};
 
 use super::exit::Exit;
-use super::{document, print, settings};
+use super::{document, inbox_url, print, settings};
 use crate::cli::environment::Environment;
 use crate::cli::layout::Line;
 use crate::config::Problems;
@@ -52,9 +52,15 @@ pub(super) fn perform(name: &str, matches: &ArgMatches, environment: &Environmen
     if let Err(error) = doubt::refuse(name, matches) {
         return Ok(ended(Err(error)));
     }
+    let consumer = filter::one::<String>(matches, "consumer");
+    let reads_inbox = name == "show" || consumer.is_some();
+    let config = if reads_inbox { inbox_url::apply(config, matches, environment) } else { config };
     let mut outbox = Outbox::with(&config);
+    if let Some(consumer) = consumer {
+        return Ok(ended(give_up::give_up(&mut outbox, &consumer, matches)));
+    }
     let result = match name {
-        "show" => outbox.together(|outbox| show::show(outbox, &config, matches, environment)),
+        "show" => outbox.together(|outbox| show::show(outbox, &config, matches)),
         "retry" => outbox.together(|outbox| retry::retry(outbox, matches)),
         "skip" => outbox.together(|outbox| skip::skip(outbox, matches)),
         "purge" => outbox.together(|outbox| purge::purge(outbox, config.retention, matches)),

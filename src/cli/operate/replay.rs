@@ -1,7 +1,8 @@
 //! The `outboxd replay` command, which sends PUBLISHED events again to one queue.
 
+mod given_up;
 mod guards;
-mod ids;
+pub(super) mod ids;
 mod input;
 mod lines;
 
@@ -19,7 +20,7 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{self, examples, switch, valued};
 use crate::cli::layout::{Line, Severity};
 use crate::cli::progress::{Progress, WorkTotal};
-use crate::cli::{print, settings};
+use crate::cli::{inbox_url, print, settings};
 use crate::config::read::Input;
 use crate::config::{Problems, Settings};
 use crate::diagnosis::peers;
@@ -68,7 +69,7 @@ pub(super) fn command() -> Command {
                     .help("only the events in FILE (audit --json, one id per line, or CSV); - is stdin"),
             );
     filter::with_settings(command, &own).after_help(examples(
-        "outboxd audit --consumer billing --type 'order.*' --json | outboxd replay --to billing --ids -",
+        "outboxd audit --consumer billing --json | outboxd replay --to billing --ids -",
         "outboxd replay --to search.history --type 'order.*' --rate 500",
     ))
 }
@@ -82,6 +83,7 @@ pub(super) fn replay(matches: &ArgMatches, environment: &Environment) -> Result<
         return Ok(Exit::Done);
     };
     let config = settings::gather("replay", matches, environment).read(Input::for_relay)?;
+    let config = inbox_url::for_queues(config, matches, environment);
     let mut replay = Replay::to(queue);
     replay.filter = filter::read(matches);
     replay.rate = filter::one(matches, "rate");
@@ -119,6 +121,7 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
         replay.overtaken = overtaken;
     }
     replay.rows = (path.is_some() || !names.is_empty()).then_some(rows);
+    given_up::warn(&mut outbox, &replay);
     let replayed = send(outbox, &replay)?;
 
     let not_found = not_found + replayed.gone;
@@ -135,8 +138,8 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
         print::lines(summary(&replay, &replayed, not_found, undecided));
     }
 
-    let Replayed { sent, other, expired, erased, overtaken, refused, .. } = replayed;
-    if sent + other + expired + erased + overtaken + refused == 0 && stop_reason.is_none() {
+    let Replayed { sent, other, for_others, expired, erased, overtaken, refused, .. } = replayed;
+    if sent + other + for_others + expired + erased + overtaken + refused == 0 && stop_reason.is_none() {
         for hint in no_match::hints_for_replay(&replay.filter) {
             print::note(hint);
         }
@@ -249,8 +252,8 @@ fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
 
 fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
     let counts = fields!(
-        replayed: sent, other, expired, erased, erased_rows, overtaken, refused, held_back, dropped,
-        maybe_dropped, postponed, skipped, unaccounted
+        replayed: sent, other, for_others, for_others_rows, expired, erased, erased_rows, overtaken, refused,
+        held_back, dropped, maybe_dropped, postponed, skipped, unaccounted
     );
     let refusals: Vec<_> =
         replayed.refusals.iter().map(|(id, why)| json!({ "id": id, "reason": why })).collect();
@@ -303,6 +306,13 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64, undecided: u64)
     }
     if replayed.overtaken > 0 {
         lines.extend(overtaken_lines(replayed.overtaken, &replay.overtaken));
+    }
+    if replayed.for_others > 0 {
+        let rows = Vec::from_iter(replayed.for_others_rows.iter().map(|row| format!("row:{row}"))).join(" ");
+        let why = format!(
+            "by the configuration, they reach only other queues than this one, such as {rows}; check --to"
+        );
+        lines.push(report::left(events(replayed.for_others)).text(why));
     }
     if replayed.erased > 0 {
         lines.push(report::left(events(replayed.erased)).text(SECRET));

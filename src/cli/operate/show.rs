@@ -1,6 +1,7 @@
 //! The `outboxd show` command, which prints one event, explains why it is or is not due, and follows a published one to
 //! its consumers.
 
+mod consumers;
 mod fate;
 
 use std::io::{IsTerminal, stdout};
@@ -10,15 +11,13 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::{Value, json};
 
+use super::filter;
 use super::report::{self, fields};
-use super::{filter, inbox_url};
-use crate::audit::records;
-use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
 use crate::cli::layout::{Line, Tone};
 use crate::cli::preview::{Printable, text_or_base64};
-use crate::cli::print;
+use crate::cli::{inbox_url, print};
 use crate::config::{Settings, TableName};
 use crate::diagnosis::peers;
 use crate::diagnosis::split::OtherRoutes;
@@ -31,6 +30,7 @@ use crate::outbox::operate::{erased_among, named, report_hidden_rows};
 use crate::outbox::{self, Outbox, Reference, Shown, Standing, Status};
 use crate::shell;
 use crate::text;
+use consumers::Consumers;
 
 /// The fields that the text output shows, in the order of its lines.
 const LINES: [&str; 17] = [
@@ -76,12 +76,7 @@ pub(super) fn command() -> Command {
         .after_help(examples("outboxd show 4711", "outboxd show 01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W --json"))
 }
 
-pub(super) fn show(
-    outbox: &mut Outbox,
-    config: &Settings,
-    matches: &ArgMatches,
-    environment: &Environment,
-) -> Result<Exit, Error> {
+pub(super) fn show(outbox: &mut Outbox, config: &Settings, matches: &ArgMatches) -> Result<Exit, Error> {
     let routing = &config.routing;
     report_hidden_rows(outbox, &["select"])?;
     let peers = peers::read(outbox, None)?;
@@ -130,7 +125,7 @@ pub(super) fn show(
         Some(why) => why,
         None => explain_standing(outbox, &shown),
     };
-    let inbox = if shown.is_published() { read_inbox(outbox, &shown, matches, environment) } else { None };
+    let inbox = if shown.is_published() { Consumers::read(outbox, &shown, is_route_known) } else { None };
 
     let warning = other_routes.map(|other| other.warning);
     let details = Details { shown, rows, unreadable, message, envelope, why, inbox, warning };
@@ -158,21 +153,6 @@ fn explain_standing(outbox: &mut Outbox, shown: &Shown) -> Remedy {
     why
 }
 
-/// Returns `None` if there is no inbox. No error of the inbox fails the command, whose subject is the outbox.
-fn read_inbox(
-    outbox: &mut Outbox,
-    shown: &Shown,
-    matches: &ArgMatches,
-    environment: &Environment,
-) -> Option<fate::Inbox> {
-    let database = match inbox_url::read(matches, environment, &outbox.config.database) {
-        Ok(database) => database,
-        Err(problems) => return Some(Err(problems.to_string())),
-    };
-    let read = records(outbox, database.as_ref(), &shown.listed.event_id, shown.listed.age);
-    read.map_err(|error| error.to_string()).transpose()
-}
-
 /// Returns the row whose back-off keeps this event from being sent, if `retry` can end that back-off. It is the event's
 /// own row, or that of an earlier event of its key.
 fn retryable_backoff(shown: &Shown) -> Option<i64> {
@@ -195,7 +175,7 @@ struct Details {
     envelope: Option<Value>,
     /// A sentence that explains why the event is or is not due.
     why: Remedy,
-    inbox: Option<fate::Inbox>,
+    inbox: Option<Consumers>,
     /// The warning that a running relay has other routes.
     warning: Option<Finding>,
 }
@@ -238,7 +218,7 @@ fn document(details: Details, payload: bool) -> Value {
         "route": route,
         "message": envelope,
         "due": { "state": shown.standing.name(), "why": why.to_string() },
-        "inbox": inbox.as_ref().map(fate::inbox_json),
+        "inbox": inbox.as_ref().map(Consumers::json),
         "rows": rows,
         "warnings": Vec::from_iter(warning.as_ref().map(Finding::to_string)),
         "unreadable": unreadable.into_iter().collect::<Value>(),
@@ -309,7 +289,7 @@ fn print(details: Details, with_payload: bool, table: &TableName) {
     }
     print::lines([Line::default().advice(&why).after_gap()]);
     if let Some(inbox) = &inbox {
-        print::lines(fate::consumer_lines(inbox, table));
+        print::lines(inbox.lines(table));
     }
     if let Some(warning) = &warning {
         print::lines([Line::default()

@@ -5,7 +5,7 @@ use clap::{ArgMatches, Command};
 use serde_json::Value;
 
 use super::change;
-use super::{filter, report};
+use super::{filter, give_up, report};
 use crate::change::{Operation, Performed};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
@@ -35,11 +35,12 @@ pub(super) fn command() -> Command {
         )
         .arg(
             valued("reason", "reason", "TEXT")
-                .help("why the events are skipped; stored in their last_error column"),
-        );
+                .help("why the events are skipped; stored in their last_error, or in the inbox"),
+        )
+        .args(give_up::flags());
     let examples = examples(
         "outboxd skip --key order-7 --head --reason 'cancelled by hand'",
-        "outboxd skip --status dead --cause unroutable --dry-run",
+        "outboxd skip 4711 --consumer billing --reason 'booked by hand'",
     );
     filter::with_settings(change::flags(command), &["on_dead"])
         .after_help(format!("{RELAYS_GO_ON}\n\n{ABOUT_EXPIRED}\n\n{examples}"))
@@ -47,12 +48,6 @@ pub(super) fn command() -> Command {
 
 pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Error> {
     let filter = filter::read(matches);
-    let may_be_reason =
-        matches.index_of("reason").is_some_and(|reason| matches.index_of("filter_ids") > Some(reason));
-    report::refuse_if(
-        may_be_reason,
-        "skip: put the ids before --reason, and quote a reason of several words",
-    )?;
     let is_unfiltered = filter.is_empty() && !matches.get_flag("all");
     report::refuse_if(
         is_unfiltered,

@@ -96,7 +96,7 @@ fn relay_json(relay: &SeenRelay) -> Value {
     })
 }
 
-fn queue_json(Queue { name, counts }: &Queue) -> Value {
+fn queue_json(Queue { name, counts, .. }: &Queue) -> Value {
     let known = counts.as_ref().ok();
     json!({
         "name": name,

@@ -138,7 +138,7 @@ fn relay_lines(relays: &[SeenRelay], is_broker_usable: bool) -> Vec<Line> {
 }
 
 /// The queue's alert says why its counts are not known. The line says that itself if no alerts follow.
-fn queue_line(Queue { name, counts }: &Queue, alerts_follow: bool) -> Line {
+fn queue_line(Queue { name, counts, .. }: &Queue, alerts_follow: bool) -> Line {
     let line = named("queue").text(format_args!("{name}: "));
     match counts {
         Ok(counts) => line.text(queues::in_words(*counts)),

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use super::exit::Exit;
 use super::print::{self, Format};
+use crate::config::queue::WAIT_MAX;
 use crate::config::{Settings, TableName};
 use crate::diagnosis::queues::{self, Queue};
 use crate::diagnosis::split::OtherRoutes;
@@ -170,6 +171,7 @@ fn read_database(
     let sources = diagnosis::sources::survey(outbox, Counting::PendingAndLate(late_after));
     let mut seen = Observation {
         late_after,
+        max_wait: (history == History::Counted).then_some(WAIT_MAX),
         backlog: Some(backlog.clone()),
         sources: Some(sources.clone().unwrap_or_default()),
         peers,

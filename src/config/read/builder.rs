@@ -7,14 +7,14 @@ use humantime::format_duration;
 
 use super::Input;
 use crate::config::settings::form::with_unit;
-use crate::config::settings::{Given, NewRoute, Origin, Problems, Settings, Source};
+use crate::config::settings::{Given, NewQueue, NewRoute, Origin, Problems, Settings, Source};
 use crate::config::{OnDead, environment};
 
 /// Builds [`Settings`]. Get one from [`Settings::builder`].
 ///
-/// Routes, sources and the common options have typed setters. [`set`](Self::set) takes any other option by its name,
-/// and [`toml`](Self::toml) takes the binary's configuration file. [`SETTINGS`](crate::config::SETTINGS) lists all
-/// options with their limits.
+/// Routes, queues, sources and the common options have typed setters. [`set`](Self::set) takes any other option by its
+/// name, and [`toml`](Self::toml) takes the binary's configuration file. [`SETTINGS`](crate::config::SETTINGS) lists
+/// all options with their limits.
 ///
 /// ```
 /// use std::time::Duration;
@@ -145,6 +145,13 @@ impl Builder {
     pub fn route(mut self, route: NewRoute) -> Self {
         let index = self.input.routes.len() + 1;
         self.input.routes.push(route.into_given(index));
+        self
+    }
+
+    /// Adds a consumer's queue, which [`declare_with`](crate::declare_with) creates, and by which an audit knows the
+    /// events to expect.
+    pub fn queue(mut self, queue: NewQueue) -> Self {
+        self.input.queues.push(queue);
         self
     }
 

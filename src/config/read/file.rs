@@ -7,10 +7,12 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
+use super::Input;
+use super::queue::BINDING_KEYS;
 use crate::config::Source;
 use crate::config::settings::given::{Given, GivenRoute, Origin, Problem, Problems};
 use crate::config::settings::stray_chars::lookalike;
-use crate::config::settings::{RouteKey, Setting};
+use crate::config::settings::{GivenKeys, NewQueue, RouteKey, Setting};
 use crate::text::{NOT_EXPANDED, holds_variable};
 
 const MOVE_ABOVE_ROUTES: &str = "put settings above the first [[route]]";
@@ -21,10 +23,7 @@ const ONE_PATTERN: &str =
 /// The maximum number of top-level keys in the file, which is far more than there are settings.
 const KEYS_MAX: usize = 200;
 
-/// The top-level settings, the routes and the sources of one configuration file.
-type FileEntries = (Vec<Given>, Vec<GivenRoute>, Vec<Source>);
-
-pub(super) fn parse(text: &str, path: &str) -> Result<FileEntries, Problems> {
+pub(super) fn parse(text: &str, path: &str) -> Result<Input, Problems> {
     // The parser would keep the carriage returns of Windows in a text of several lines.
     let text = &text.replace("\r\n", "\n");
     let document =
@@ -36,25 +35,18 @@ pub(super) fn parse(text: &str, path: &str) -> Result<FileEntries, Problems> {
 
     let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
     let mut file = FileReader { line_ends, path, problems: Vec::new() };
-    let (mut given, mut routes, mut sources) = FileEntries::default();
+    let mut input = Input::default();
     for (key, value) in file.in_file_order(document.get_ref()) {
-        if key.get_ref() == "route" {
-            routes = file.routes(value);
-            continue;
+        match key.get_ref().as_ref() {
+            "route" => input.routes = file.routes(value),
+            "source" => input.sources = file.sources(value),
+            // A queue's name in place of the tables gets the advice for an unknown setting.
+            "queue" if !value.get_ref().is_str() => input.queues = file.queues(value),
+            name => input.given.extend(file.entry(key, value, Setting::named(name).is_some(), str::to_owned)),
         }
-        if key.get_ref() == "source" {
-            sources = file.sources(value);
-            continue;
-        }
-        let is_known = Setting::named(key.get_ref()).is_some();
-        given.extend(file.entry(key, value, is_known, str::to_owned));
     }
 
-    if file.problems.is_empty() {
-        Ok((given, routes, sources))
-    } else {
-        Err(Problems::truncated(file.problems))
-    }
+    if file.problems.is_empty() { Ok(input) } else { Err(Problems::truncated(file.problems)) }
 }
 
 fn syntax_problem(text: &str, path: &str, error: &toml::de::Error) -> Problem {
@@ -97,11 +89,12 @@ fn is_yaml_or_json(line: &str) -> bool {
 fn duplicate_advice(key: &str, before: &str) -> String {
     let is_below_header = before.lines().any(|line| line.trim_start().starts_with("[["));
     match key {
-        "route" | "source" => format!("; {}", two_brackets(key)),
+        "route" | "source" | "queue" => format!("; {}", two_brackets(key)),
         _ if !is_below_header => String::new(),
         "event_type" | "table" => {
             "; each route needs its own [[route]], and each source its own [[source]]".into()
         }
+        "name" => "; each queue needs its own [[queue]]".into(),
         // `exchange` and `routing_key` are both settings and keys of a route. Written below a route, the setting
         // becomes a duplicate key of that route.
         _ if Setting::named(key).is_some() => format!(" in this route; {MOVE_ABOVE_ROUTES}"),
@@ -142,6 +135,11 @@ fn to_json(value: &DeValue<'_>) -> String {
 
 type SpannedKey<'d> = Spanned<DeString<'d>>;
 type SpannedValue<'d> = Spanned<DeValue<'d>>;
+
+/// Returns the tables of a list, each with its place in the file. Returns `None` for anything but a list of tables.
+fn tables<'t, 'd>(value: &'t SpannedValue<'d>) -> Option<Vec<(&'t DeTable<'d>, Range<usize>)>> {
+    value.get_ref().as_array()?.iter().map(|item| Some((item.get_ref().as_table()?, item.span()))).collect()
+}
 
 /// Converts the parsed TOML document into [`Given`] entries, and collects the problems with its structure.
 struct FileReader<'d> {
@@ -263,6 +261,44 @@ impl<'d> FileReader<'d> {
         sources
     }
 
+    fn queues(&mut self, value: &SpannedValue<'d>) -> Vec<NewQueue> {
+        let Some(tables) = tables(value) else {
+            self.report_not_a_table("queue", value);
+            return Vec::new();
+        };
+        tables.into_iter().zip(1..).map(|((table, span), number)| self.queue(number, &span, table)).collect()
+    }
+
+    fn queue(&mut self, number: usize, span: &Range<usize>, table: &DeTable<'d>) -> NewQueue {
+        let describe_key = |name: &str| format!("{name} of queue {number}");
+        let mut keys = GivenKeys { entries: Vec::new(), origin: self.origin(span) };
+        let mut bindings = Vec::new();
+        for (key, value) in self.in_file_order(table) {
+            let name: &str = key.get_ref();
+            let origin = self.origin(&key.span());
+            if Setting::named(name).is_some() && !BINDING_KEYS.contains(&name) {
+                // Every command must report this, because it would otherwise run with the setting's default.
+                let why = "this setting is below a [[queue]] line, so TOML reads it as part of that queue; put \
+                    settings        above the first line with [[";
+                self.problems.push(Problem::new(origin.label(name), why));
+            } else if name != "bindings" {
+                keys.entries.extend(self.entry(key, value, true, describe_key));
+            } else if let Some(tables) = tables(value) {
+                for (table, span) in tables {
+                    let mut entries = Vec::new();
+                    for (key, value) in self.in_file_order(table) {
+                        entries.extend(self.entry(key, value, true, describe_key));
+                    }
+                    bindings.push(GivenKeys { entries, origin: self.origin(&span) });
+                }
+            } else {
+                let why = r#"expected a list of tables, such as [{ exchange = "orders", routing_key = "order.#" }]"#;
+                self.problems.push(Problem::new(origin.label(&describe_key(name)), why));
+            }
+        }
+        NewQueue { keys, bindings }
+    }
+
     fn report_not_a_table(&mut self, name: &str, value: &SpannedValue<'d>) {
         let subject = self.origin(&value.span()).label(name);
         let why = match value.get_ref() {
@@ -285,7 +321,7 @@ mod tests {
     fn parsed_values_keep_their_text_and_line_number() {
         let text = "# outboxd\n\ndatabase_url = \"postgres://db\"\nbatch_rows = 1_000\nworkers=2.5\nlisten = true\n\
                     when = 2026-01-02\nother = [1]\ninterval = '30s'\n[section]\nx = 1\n";
-        let (given, routes, _) = parse(text, "o.toml").unwrap();
+        let Input { given, routes, .. } = parse(text, "o.toml").unwrap();
         let expected = [
             ("database_url", "postgres://db", 3),
             ("batch_rows", "1000", 4),
@@ -312,7 +348,7 @@ mod tests {
     #[test]
     fn routes_keep_their_order_and_lines() {
         let text = "[[route]]\nexchange = \"a\"\nevent_type = \"x\"\n\n[[route]]\nevent_type = \"y\"\n";
-        let (given, routes, _) = parse(text, "o.toml").unwrap();
+        let Input { given, routes, .. } = parse(text, "o.toml").unwrap();
         assert_eq!(given, []);
         let at = |line| Origin::File { path: "o.toml".into(), line: Some(line) };
         let entry = |name: &str, value: &str, line| Given::new(name, value, at(line));
@@ -325,18 +361,18 @@ mod tests {
             GivenRoute { entries: vec![entry("event_type", "y", 6)], index: 2, origin: at(5) },
         ];
         assert_eq!(routes, expected);
-        let (_, inline, _) = parse("route = [{event_type = \"x\"}, {event_type = \"y\"}]", "o.toml").unwrap();
+        let inline = parse("route = [{event_type = \"x\"}, {event_type = \"y\"}]", "o.toml").unwrap().routes;
         assert_eq!(inline.len(), 2);
-        assert_eq!(parse("route = []", "o.toml").unwrap().1, []);
+        assert_eq!(parse("route = []", "o.toml").unwrap().routes, []);
     }
 
     #[test]
     fn windows_line_ends_give_the_same_values_and_lines() {
         let text =
             "amqp_password_command = '''\necho \\\n  x'''\n[[route]]\nbody = \"\"\"\n[\n1]\\r\n\"\"\"\n";
-        let (given, routes, _) = parse(&text.replace('\n', "\r\n"), "o.toml").unwrap();
+        let Input { given, routes, .. } = parse(&text.replace('\n', "\r\n"), "o.toml").unwrap();
         assert_eq!([&given[0].value, &routes[0].entries[0].value], ["echo \\\n  x", "[\n1]\r\n"]);
-        assert_eq!((given, routes), parse(text, "o.toml").map(|(given, routes, _)| (given, routes)).unwrap());
+        assert_eq!((given, routes), parse(text, "o.toml").map(|input| (input.given, input.routes)).unwrap());
     }
 
     #[test]

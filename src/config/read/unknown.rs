@@ -1,6 +1,7 @@
 //! Suggests what to write in place of an unknown name. The name may be a typo, a key of another part of the file, or
 //! another program's name for one of outboxd's settings.
 
+use super::queue::{BINDING_KEYS, QUEUE_KEYS};
 use crate::config::Source;
 use crate::config::settings::given::{Given, Origin, SHOWN_CHARS_MAX};
 use crate::config::settings::stray_chars::lookalike;
@@ -12,7 +13,7 @@ use crate::text::cut;
 const SIMILARITY_MIN: f64 = 0.85;
 
 /// The names of the `[[...]]` headers that the configuration file may contain.
-const HEADERS: [&str; 2] = ["route", "source"];
+const HEADERS: [&str; 3] = ["route", "source", "queue"];
 
 /// Other programs' names for a setting, each paired with outboxd's name. A search by similar spelling would find no
 /// setting for these names, or the wrong one.
@@ -58,13 +59,13 @@ pub(super) fn setting(given: &Given) -> String {
         Some(format!("write [[{header}]] above each {header}"))
     } else if let Some(headers) = headers_of(&name) {
         match given.origin {
-            Origin::Code => Some("this is a key of a route or a source, and not a setting".into()),
+            Origin::Code => Some("this is a key of a route, a queue or a source, and not a setting".into()),
             _ => Some(format!("in the configuration file, this key belongs below {headers}")),
         }
     } else if is_section && !HEADERS.contains(&name.as_str()) {
         Some(
-            "write settings at the top of the file, without a header; the only headers are [[route]] and \
-             [[source]]"
+            "write settings at the top of the file, without a header; the only headers are [[route]], \
+             [[queue]] and [[source]]"
                 .into(),
         )
     } else if is_among(&name, QUEUE) {
@@ -129,6 +130,17 @@ pub(super) fn source_key(written: &str, origin: &Origin) -> String {
     unknown(most_similar(&name, Source::keys()).map(|key| format!("did you mean {key}?")))
 }
 
+/// Returns the error for an unknown key of a queue or of a binding, which has the `known` keys.
+pub(super) fn queue_key(written: &str, known: &[&'static str]) -> String {
+    let name = normalized(written);
+    if BINDING_KEYS.contains(&name.as_str()) && !known.contains(&name.as_str()) {
+        return unknown(Some(format!(
+            "this key belongs into bindings, as in bindings = [{{ {name} = ... }}]"
+        )));
+    }
+    unknown(most_similar(&name, known.iter().copied()).map(|key| format!("did you mean {key}?")))
+}
+
 fn unknown(advice: Option<String>) -> String {
     advice.map_or("unknown".into(), |advice| format!("unknown; {advice}"))
 }
@@ -144,7 +156,7 @@ fn headers_of(name: &str) -> Option<&'static str> {
         (true, true) => Some("[[route]] or [[source]]"),
         (true, false) => Some("[[route]]"),
         (false, true) => Some("[[source]]"),
-        (false, false) => None,
+        (false, false) => QUEUE_KEYS.contains(&name).then_some("[[queue]]"),
     }
 }
 

@@ -4,8 +4,9 @@
 use core::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use chrono::{DateTime, FixedOffset};
 use serde_json::{Map, Value};
 
 use super::stray_chars::{describe_ends, lookalike, parse_bare};
@@ -244,6 +245,15 @@ fn parse_with_any_unit(text: &str) -> Option<Duration> {
         return None;
     }
     humantime::parse_duration(text).ok()
+}
+
+/// Parses a time with its zone, as RFC 3339 or psql writes it. A time before 1970 is refused, because it is a program's
+/// value for a time that was never set, such as the year 1.
+pub(crate) fn parse_time(text: &str) -> Option<SystemTime> {
+    // psql leaves the minutes out of an offset such as `+02`.
+    let of_psql = |_| DateTime::parse_from_str(text, "%Y-%m-%d %H:%M:%S%.f%#z");
+    let time = text.parse::<DateTime<FixedOffset>>().or_else(of_psql).ok()?;
+    (time.timestamp() >= 0).then(|| time.into())
 }
 
 /// Returns both readings of a duration that has the unit `M`, or `None` for any other text.

@@ -9,7 +9,7 @@ use crate::message::SHORT_STRING_MAX;
 pub(super) const LIST: &str = "NAMES";
 
 /// The items of the alerts that can be switched off. The others say that a server or a named queue cannot be looked at.
-const IGNORABLE_ALERTS: [&str; 20] = [
+const IGNORABLE_ALERTS: [&str; 22] = [
     "due",
     "refused",
     "dead",
@@ -30,6 +30,8 @@ const IGNORABLE_ALERTS: [&str; 20] = [
     "other_routes",
     "no_consumer",
     "queue_length",
+    "unhandled",
+    "inbox",
 ];
 
 pub(super) const QUEUES: Form<Vec<String>> =

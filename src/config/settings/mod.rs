@@ -4,6 +4,7 @@
 pub(crate) mod form;
 pub(crate) mod given;
 mod lists;
+mod new_queue;
 mod new_route;
 mod setting;
 mod source;
@@ -11,6 +12,7 @@ pub(crate) mod stray_chars;
 mod table;
 
 pub use given::{Problem, Problems};
+pub use new_queue::NewQueue;
 pub use new_route::NewRoute;
 pub use setting::{Group, Setting};
 pub use source::Source;
@@ -18,5 +20,6 @@ pub use table::{ROUTE_KEYS, SETTINGS, Settings};
 
 pub(crate) use form::parse_duration;
 pub(crate) use given::{Given, Origin, exposed_flags, origins};
+pub(crate) use new_queue::GivenKeys;
 pub(crate) use setting::{Lookup, RouteKey};
 pub(crate) use table::{part, read_rows};

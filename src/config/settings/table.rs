@@ -39,6 +39,9 @@ settings! {
         },
         routing: RouteTable = RouteTable { routes: Vec::new(), fallback: Route::default(), payload_max: 0 },
         sources: Vec<super::Source> = Vec::new(),
+        queues: Vec<crate::config::queue::Queue> = Vec::new(),
+        // The binary sets this from `INBOX_URL`. An error concerns only the consumers that would use this inbox.
+        default_inbox: Option<crate::error::Result<Database>> = None,
         // A window that the user has set is a fixed limit; the default window may grow.
         is_window_given: bool = false,
     ]
@@ -123,9 +126,9 @@ settings! {
             SOCKET;
         metrics_file: Option<PathBuf> = "none", "metrics file for the textfile collector",
             FILE;
-        alert_queues: Vec<String> = "none", "queues that alerts and status look at",
+        alert_queues: Vec<String> = "none", "further queues for alerts to watch",
             QUEUES;
-        alert_queue_max: Option<u32> = "none", "max. ready messages in such a queue",
+        alert_queue_max: Option<u32> = "none", "max. ready messages in a watched queue",
             count!(none or "0" to "1000000000");
         alert_ignore: Vec<String> = "none", "alerts that are switched off",
             ALERTS;

@@ -116,7 +116,7 @@ fn the_metrics_text_matches_the_golden_files() {
 
 #[test]
 fn the_consumers_name_is_escaped_in_the_metrics_of_an_audit() {
-    let text = of_audit("a\"b\\c\nd", None);
+    let text = of_audit(&[("a\"b\\c\nd", None)]);
     assert!(text.contains(r#"outboxd_audit_success{consumer="a\"b\\c\nd"} 0"#), "{text}");
 }
 

@@ -84,7 +84,7 @@ pub(crate) struct Capabilities {
     /// True if the table has the index of expired events.
     pub(super) has_expired_index: bool,
     /// True if the table has our index on `published_at`.
-    pub(super) has_published_index: bool,
+    pub(crate) has_published_index: bool,
     /// True if constraints keep every row's status among ours.
     pub(super) has_only_known_statuses: bool,
     pub(crate) secret_index: SecretIndex,

@@ -10,8 +10,10 @@ use std::{io, thread};
 
 use amiquip::{
     AmqpValue, Channel, Connection, ConnectionBlockedNotification, ExchangeDeclareOptions, FieldTable,
+    QueueDeclareOptions,
 };
 use crossbeam_channel::{Receiver, bounded};
+use serde_json::{Map, Value};
 
 use crate::message::Message;
 use crate::route::Declare;
@@ -114,6 +116,28 @@ impl Client {
         let options =
             ExchangeDeclareOptions { durable: true, arguments, ..ExchangeDeclareOptions::default() };
         self.on_temporary_channel(|channel| channel.exchange_declare(kind, exchange, options).map(drop))
+    }
+
+    /// Declares a durable queue. The broker refuses if the queue exists with other arguments.
+    pub(in crate::publisher) fn declare_queue(
+        &mut self,
+        queue: &str,
+        arguments: &Map<String, Value>,
+    ) -> Result<(), Closed> {
+        let arguments = convert::table(arguments);
+        let options = QueueDeclareOptions { durable: true, arguments, ..QueueDeclareOptions::default() };
+        self.on_temporary_channel(|channel| channel.queue_declare(queue, options).map(drop))
+    }
+
+    pub(in crate::publisher) fn bind_queue(
+        &mut self,
+        queue: &str,
+        exchange: &str,
+        routing_key: &str,
+    ) -> Result<(), Closed> {
+        self.on_temporary_channel(|channel| {
+            channel.queue_bind(queue, exchange, routing_key, FieldTable::new())
+        })
     }
 
     /// Asks the broker whether a queue exists, without creating it. Returns the numbers of the queue's ready messages

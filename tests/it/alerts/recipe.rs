@@ -72,10 +72,7 @@ fn the_cron_line_calls_the_uptime_service_only_while_all_is_well_and_otherwise_l
 
     let rehearsal = temp_path();
     let (_, step) = DEPLOY.split_once("Make it fail once").unwrap();
-    let [_, queue, _, setting, ..] = step.split('`').collect::<Vec<_>>()[..] else {
-        panic!("the step names no queue and setting")
-    };
-    std::fs::write(&rehearsal, format!("{setting} = [{queue}]")).unwrap();
+    std::fs::write(&rehearsal, step.split('`').nth(1).unwrap()).unwrap();
     let failing_once = job.replace(world.config_path(), rehearsal.to_str().unwrap());
     let without_curl = job.replace("curl", "no-such-curl");
     for (line, reason) in [(&failing_once, "is missing"), (&without_curl, "no-such-curl")] {

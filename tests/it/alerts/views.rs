@@ -42,7 +42,8 @@ const NOT_ON_THE_PAGE: [(&[&str], &str); 4] = [
 ];
 
 /// These alerts cannot be raised together with the others, for this reason. Each has tests of its own.
-const NOT_RAISED_HERE: [(&[&str], &str); 4] = [
+const NOT_RAISED_HERE: [(&[&str], &str); 5] = [
+    (&["unhandled", "inbox"], "they need a [[queue]], which the status page does not look at"),
     (&["database", "broker"], "each view has its own line for each server"),
     (&["source"], "each view lists a source's problems with that source"),
     (&["other_broker", "stand_by", "other_routes"], "the page and check compare the relays in their own way"),

@@ -1,9 +1,9 @@
 //! How an audit decides which events are meant for a consumer, and how it reports the other events.
 
-use outboxd::outbox::{Audit, Outbox};
+use outboxd::outbox::Audit;
 use serde_json::json;
 
-use super::shop::{AUDIT, Shop, missing, named, pipe};
+use super::shop::{AUDIT, QUEUE, Shop, missing, named, pipe};
 use crate::harness::unique;
 
 #[track_caller]
@@ -29,32 +29,35 @@ fn hourly(count: i64, handled: &str) -> Shop {
     shop
 }
 
-#[test]
-fn audit_exits_with_75_if_the_first_events_of_a_new_type_are_lost() {
-    let mut shop = hourly(4, "id = 1");
-    shop.set("event_type = 'order.refunded' where id > 1");
-    shop.says(75, AUDIT, &["0 missing", "3 events undecided", "\"order.refunded\"", "--type"]);
-    shop.json(75, &pipe(), json!({ "sent": 0, "undecided": 3 }));
-    let audited = Outbox::with(&shop.world.settings()).audit(&Audit::new("billing"), |_, _| true).unwrap();
-    assert_eq!((audited.missing, audited.undecided(), audited.is_clean()), (0, 3, false));
-    // The consumer may not have had the time to handle these events.
-    shop.run(0, "outboxd audit --consumer billing --grace 1d");
-
-    // A later event of the type says nothing about the earlier ones.
-    shop.handled("id = 4");
-    finds_beside(&shop, "", &[], 2);
-    finds(&shop, "--type 'order.*'", &[2, 3]);
-    finds(&shop, "--type order.paid", &[]);
-    shop.handled("id in (2, 3)");
-    shop.sql("update event_inbox set received_at = now() where event_id <> 'e1'");
-    finds(&shop, "", &[]);
+/// Returns a shop like [`hourly`], whose configuration has no queue.
+fn without_queue(count: i64, handled: &str) -> Shop {
+    let shop = hourly(count, handled);
+    shop.world.configure("");
+    shop
 }
 
 #[test]
-fn audit_passes_beside_other_types_that_are_older_than_the_consumer() {
+fn audit_lists_the_first_events_of_a_new_type() {
+    let mut shop = without_queue(4, "id = 1");
+    shop.set("event_type = 'order.refunded' where id > 1");
+    finds(&shop, "--type 'order.*'", &[2, 3, 4]);
+    finds(&shop, "--type order.paid", &[]);
+    shop.world.configure(&format!("{QUEUE}\n{}", QUEUE.replace("paid", "refunded")));
+    finds(&shop, "", &[2, 3, 4]);
+    finds(&shop, "--type order.paid", &[]);
+}
+
+#[test]
+fn events_that_are_older_than_the_consumer_are_undecided_only_if_they_reach_its_queue() {
     let mut shop = hourly(3, "id = 3");
     shop.set("event_type = 'user.made' where id = 1");
-    shop.json(0, AUDIT, json!({ "other": 1, "not_known": 1, "undecided": 0 }));
+    shop.json(75, AUDIT, json!({ "other": 1, "not_known": 1, "undecided": 1 }));
+    shop.json(75, &pipe(), json!({ "sent": 0, "undecided": 1 }));
+    let audited = shop.outbox().audit(&Audit::new("billing"), |_, _| true).unwrap();
+    assert_eq!((audited.missing, audited.undecided(), audited.is_clean()), (0, 1, false));
+
+    shop.world.configure("");
+    shop.json(0, &format!("{AUDIT} --type order.paid"), json!({ "not_known": 1, "undecided": 0 }));
 }
 
 #[test]
@@ -78,18 +81,19 @@ fn audit_exits_with_75_if_unhandled_events_have_new_routing_keys() {
     assert!(std::fs::read_to_string(metrics).unwrap().contains("success{consumer=\"billing\"} 0"));
     finds(&shop, "--routing-key '#'", &[3, 4]);
     shop.handled("id > 2");
-    finds(&shop, "", &[]);
+    finds(&shop, "--type 'order.*'", &[]);
 }
 
 #[test]
 fn audit_names_the_exchange_of_undecided_events_if_their_rows_choose_it() {
-    let mut shop = Shop::with(3);
+    let mut shop = without_queue(3, "id <= 2");
     shop.set("exchange = case id when 3 then 'globex' else 'acme' end");
-    shop.handled("id <= 2");
     shop.says(75, &format!("{AUDIT} --type 'order.*'"), &["0 missing", "on exchange \"globex\""]);
     // The consumer may be one tenant's, so the routing key does not decide the event of another tenant's exchange.
     finds_beside(&shop, "--routing-key 'order.*'", &[], 1);
     finds(&shop, "--routing-key 'order.*' --type 'order.*'", &[3]);
+    shop.world.configure(&format!("{QUEUE}\nbindings = [{{ exchange = 'acme', routing_key = '#' }}]"));
+    finds(&shop, "", &[]);
 }
 
 #[test]
@@ -123,27 +127,25 @@ mod slow {
     use super::*;
 
     #[test]
-    fn audit_does_not_list_events_older_than_the_binding_of_their_type_even_after_a_replay() {
-        let mut shop = hourly(5, "id in (1, 4)");
-        shop.set("event_type = 'order.refunded' where id > 1");
-        finds_beside(&shop, "", &[5], 2);
+    fn audit_does_not_list_events_from_before_the_consumers_first_even_after_a_replay() {
+        let mut shop = hourly(5, "id = 4");
+        finds_beside(&shop, "", &[5], 3);
         shop.handled("id = 2");
-        finds_beside(&shop, "", &[5], 1);
-        finds(&shop, "--since 2d", &[3, 5]);
-        finds(&shop, "--type order.refunded", &[3, 5]);
+        finds_beside(&shop, "", &[5], 2);
+        finds(&shop, "--since 2d", &[1, 3, 5]);
     }
 
     #[test]
     fn audit_sums_up_the_events_it_left_out_in_one_line_on_stderr() {
-        let mut shop = hourly(4, "id = 2");
-        shop.set("event_type = 'user.made' where id = 3");
+        let mut shop = without_queue(4, "id = 2");
+        shop.set("routing_key = 'other' where id = 3");
         shop.set("published_at = now() where id >= 3");
-        let audit = "outboxd audit --consumer billing --json";
+        let audit = "outboxd audit --consumer billing --type order.paid --json";
         let said = shop.run(0, audit).stderr;
         let parts =
             ["1 possibly still on their way", "1 that cannot be judged", "1 of a type or destination"];
         assert!(said.lines().count() == 1 && parts.iter().all(|it| said.contains(it)), "{said}");
-        finds_beside(&shop, "--since 2d", &[1, 4], 1);
+        finds_beside(&shop, "--type order.paid --since 2d", &[1, 4], 1);
         shop.handled("id <> 2");
         assert_eq!(shop.run(0, audit).stderr, "");
     }
@@ -151,7 +153,7 @@ mod slow {
     #[test]
     fn audit_leaves_out_events_of_other_destinations_unless_a_flag_selects_them() {
         for is_by_route in [false, true] {
-            let mut shop = hourly(6, "id = 1");
+            let mut shop = without_queue(6, "id = 1");
             shop.set("ordering_key = case when id in (3, 5) then 'us' else 'eu' end");
             shop.set("event_type = 'order.refunded' where id in (4, 5)");
             shop.set("exchange = 'archive' where id = 6");
@@ -160,9 +162,7 @@ mod slow {
             } else {
                 shop.set("routing_key = ordering_key || '.' || event_type");
             }
-            shop.says(75, &pipe(), &["sent 1 event", "left out 4 events", "us.order.paid"]);
             finds_beside(&shop, "--type 'order.*'", &[], 5);
-            finds_beside(&shop, "--since 2d", &[2], 4);
             finds_beside(&shop, "--routing-key 'eu.#'", &[2, 4], 1);
             finds(&shop, "--routing-key 'us.#'", &[3, 5]);
             finds(&shop, "--type order.paid --routing-key '#'", &[2, 3, 6]);
@@ -181,7 +181,7 @@ mod slow {
 
         let mut shop = hourly(4, "id in (1, 4)");
         shop.sql("delete from event_outbox where id = 1");
-        shop.says(75, AUDIT, &["2 missing", "whether its queue was already bound"]);
+        finds(&shop, "", &[2, 3]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ fn assert_refused(shop: &Shop, line: &str, code: i32, words: &str) {
 fn replay_rejects_the_output_of_an_audit_with_invalid_arguments() {
     let shop = Shop::with(3);
     for (line, words) in [
-        ("outboxd audit --json", "--consumer"),
+        ("outboxd audit --after 1 --json", "--consumer"),
         ("outboxd audit --consumer $UNSET --json", "--consumer needs a value"),
         ("outboxd audit --consumer billing --since soon --json", "--since"),
         ("outboxd audit --consumer billing --jsno", "--jsno"),
@@ -44,7 +44,8 @@ fn replay_rejects_the_output_of_an_audit_with_invalid_settings_or_no_database() 
     let folder = tempfile::tempdir().unwrap();
     let down = format!("DATABASE_URL='host={} password=hunter2'", folder.path().display());
     for (line, code, words) in [
-        ("outboxd audit --consumer biling --json".into(), 78, "has no row of consumer"),
+        ("outboxd audit --consumer biling --json".into(), 78, "nothing says which events"),
+        ("outboxd audit --consumer biling --type t --json".into(), 78, "has no row of consumer"),
         (format!("{AUDIT} --json --open-timeout soon"), 78, "--open-timeout"),
         (format!("INBOX_URL=hunter2 {AUDIT} --json"), 78, "INBOX_URL"),
         (format!("{down} {AUDIT} --json"), 69, "connecting to database"),

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use outboxd::outbox::{Audit, Outbox};
-use outboxd::{Settings, inbox};
+use outboxd::inbox;
+use outboxd::outbox::Audit;
 use serde_json::json;
 
-use super::shop::{AUDIT, Shop, missing, named, pipe};
+use super::shop::{AUDIT, QUEUE, Shop, missing, named, pipe};
 use crate::harness::{Servers, unique};
 use crate::world::{World, temp_path};
 
@@ -22,7 +22,7 @@ fn audit_classifies_each_event_as_handled_missing_in_transit_or_unknown() {
     shop.set("status = 'DEAD', published_at = null where id >= 8");
     shop.sql("insert into event_inbox values ('search', 'e4', '2000-01-01'), ('search', 'e7', now())");
     // An audit is affected neither by the relay's `grace` setting nor by locked rows.
-    shop.world.configure("grace = '1s'");
+    shop.world.configure(&format!("grace = '1s'\n{QUEUE}"));
     shop.sql("begin; select from event_outbox for update; select from event_inbox for update");
 
     let audit = "outboxd audit --consumer billing";
@@ -33,36 +33,31 @@ fn audit_classifies_each_event_as_handled_missing_in_transit_or_unknown() {
         "billing: 2 missing",
         "handled: order.paid",
         "not known: 1 event",
-        "last 1m",
+        "last max_wait",
         "at row 2",
         r"k\u{1b}",
     ];
     shop.says(75, audit, &words);
-    for (flags, rows) in [
-        ("", &[4, 5, 6][..]),
-        ("--type 'user.*'", &[7]),
-        (r"--key $'k\e'", &[5]),
-        // The audit knows the consumer's event types, although it handled no event in these 30 minutes.
-        ("--since 30m", &[6]),
-        ("--until 30m", &[4, 5]),
-    ] {
+    for (flags, rows) in
+        [("", &[4, 5, 6][..]), (r"--key $'k\e'", &[5]), ("--since 30m", &[6]), ("--until 30m", &[4, 5])]
+    {
         assert_eq!(missing(shop.json(75, &format!("{AUDIT} {flags}"), json!({}))), named(rows.to_vec()));
     }
-    shop.json(0, &format!("{audit} --grace 2h"), json!({ "events": [], "on_their_way": 3 }));
+    shop.json(75, &format!("{audit} --grace 2h"), json!({ "events": [], "on_their_way": 3, "undecided": 1 }));
 }
 
 #[test]
 fn a_long_audit_is_paged_and_continues_with_the_after_flag() {
     let mut shop = Shop::with(5200);
-    // The oldest row, and the only one of its type, are on the inbox's last page.
-    shop.set("event_id = 'z', event_type = 'rare' where id = 1");
+    // The consumer's first event is on the inbox's last page.
+    shop.set("event_id = 'z' where id = 1");
     shop.handled("id % 2 = 1");
-    let part = json!({ "next_after": 2200, "types": ["order.paid", "rare"] });
+    let part = json!({ "next_after": 2200, "types": ["order.paid"] });
     let mut found = missing(shop.json(75, &format!("{AUDIT} --limit 1100"), part));
     found.extend(missing(shop.json(75, &format!("{AUDIT} --after 2200"), json!({ "next_after": null }))));
     assert_eq!(found, named((2..=5200).step_by(2)));
 
-    let audited = Outbox::with(&shop.world.settings()).audit(&Audit::new("billing"), |_, _| false).unwrap();
+    let audited = shop.outbox().audit(&Audit::new("billing"), |_, _| false).unwrap();
     assert_eq!((audited.missing, audited.next_after), (1000, Some(2000)));
 }
 
@@ -107,8 +102,8 @@ fn audit_reports_manually_deleted_inbox_rows_as_missing_only_with_the_since_flag
     shop.sql("insert into event_inbox select 'billing', event_id, published_at from event_outbox");
     shop.sql("update event_inbox set received_at = now() - interval '29 days' where event_id = 'e5'");
     shop.sql("delete from event_inbox where received_at < now() - interval '30 days'");
-    shop.json(75, AUDIT, json!({ "missing": 0, "not_known": 999, "maybe_missing": 995, "undecided": 995 }));
-    shop.says(75, &pipe(), &["sent 0", "995 events may be missing", "add --since to list"]);
+    shop.json(75, AUDIT, json!({ "missing": 0, "not_known": 999, "maybe_missing": 995, "undecided": 999 }));
+    shop.says(75, &pipe(), &["sent 0", "995 events may be missing", "--since to list"]);
     shop.says(75, &format!("{AUDIT} --since 41d"), &["999 missing", "may have been handled"]);
     shop.set("published_at = now() - interval '28 days' where id = 9");
     assert_eq!(missing(shop.json(75, AUDIT, json!({ "maybe_purged": 0 }))), named([9]));
@@ -123,9 +118,8 @@ fn audit_reads_an_inbox_in_another_database_without_printing_its_password() {
     let mut url = url::Url::parse(&theirs.url).unwrap();
     let password = url.password().unwrap_or("hunter2").to_owned();
     url.set_password(Some(&password)).unwrap();
-    shop.says(78, &format!("INBOX_URL={url} {AUDIT}"), &["has no row of consumer \"billing\"", &theirs.name]);
-    shop.sql("insert into event_inbox values ('billing', 'purged long ago')");
-    shop.says(78, AUDIT, &["no event that is still in event_outbox", "--type"]);
+    let of_other = format!("INBOX_URL={url} outboxd audit --consumer search --type '*'");
+    shop.says(78, &of_other, &["has no row of consumer \"search\"", &theirs.name]);
     shop.sql("drop table event_inbox cascade");
     super::receive(&mut theirs.connect(), "billing", "e1");
     for (code, before, flags, words) in [
@@ -149,7 +143,11 @@ fn the_audit_metrics_file_reports_the_counts_or_the_failure() {
     let mut shop = Shop::with(3);
     let file = temp_path();
     let audit = format!("{AUDIT} --metrics-file {file:?}; cat {file:?}");
-    let failed = shop.says(0, &audit, &["outboxd_audit_success{consumer=\"billing\"} 0\n"]);
+    let failed = shop.says(
+        0,
+        &format!("INBOX_URL=wrong {audit}"),
+        &["outboxd_audit_success{consumer=\"billing\"} 0\n"],
+    );
     assert!(!failed.contains("missing_events"), "{failed}");
     shop.handled("id = 1");
     shop.says(
@@ -171,7 +169,7 @@ fn audit_and_replay_work_on_old_outbox_and_inbox_schemas_after_init() {
              id serial primary key, event_id char(26), event_type varchar(400), payload jsonb, status varchar(20),
              created_at timestamp, last_retried_at timestamp, expired_at timestamptz, fail_count bigint);
          insert into event_outbox (event_id, event_type, payload, status, created_at)
-         select nullif('e' || n, 'e4'), 't', '{}', 'PUBLISHED', case when n < 5 then now() - interval '1 hour' end
+         select nullif('e' || n, 'e4'), 'order.paid', '{}', 'PUBLISHED', case when n < 5 then now() - interval '1 hour' end
          from generate_series(1, 5) as n",
     );
     shop.handled("id = 1");
@@ -214,8 +212,7 @@ fn audit_and_replay_name_each_privilege_that_they_lack() {
 fn audit_does_not_report_an_event_as_missing_if_the_inbox_is_purged_between_two_pages() {
     let mut shop = Shop::with(5001);
     shop.handled("true");
-    let mut outbox =
-        Outbox::with(&Settings::builder(&shop.world.database.url, "amqp://localhost").build().unwrap());
+    let mut outbox = shop.outbox();
     let audited = outbox.audit(&Audit::new("billing"), |_, _| {
         inbox::purge(&mut shop.world.client, Duration::ZERO, u64::MAX).unwrap();
         true

@@ -7,7 +7,7 @@ use outboxd::outbox::Reference;
 use outboxd::replay::Replay;
 use serde_json::json;
 
-use super::shop::{AUDIT, REPLAY, Shop, missing, named, pipe};
+use super::shop::{AUDIT, QUEUE, REPLAY, Shop, missing, named, pipe};
 use crate::harness::{AmqpValue, ExchangeType, Message, unique};
 use crate::world::DEADLINE;
 
@@ -17,7 +17,8 @@ fn fan_out(shop: &Shop) -> (String, String) {
     shop.world.broker.declare_exchange(&exchange, ExchangeType::Fanout);
     shop.world.broker.bind(&other, &exchange, "");
     shop.world.configure(&format!(
-        "[[route]]\nevent_type = '*'\nexchange = '{exchange}'\ncontent_type = 'text/csv'"
+        "[[route]]\nevent_type = '*'\nexchange = '{exchange}'\ncontent_type = 'text/csv'
+         {QUEUE}\nbindings = [{{ exchange = '{exchange}', routing_key = '#' }}]"
     ));
     (exchange, other)
 }
@@ -120,7 +121,11 @@ fn replay_skips_expired_events_unless_no_deadline_is_given() {
 #[test]
 fn replay_with_ids_sends_exactly_the_listed_events_and_nothing_from_broken_input() {
     let mut shop = Shop::with(5);
-    shop.says(64, &pipe(), &["has no row of consumer", "a command that failed"]);
+    shop.says(
+        64,
+        &pipe().replace("billing", "biling"),
+        &["nothing says which events", "a command that failed"],
+    );
     shop.handled("id = 1");
     shop.sql("alter table event_outbox drop constraint event_outbox_event_id_key");
     shop.set("event_id = case id when 2 then '1' else 'twin' end where id between 2 and 4");
@@ -227,11 +232,10 @@ fn the_library_leaves_the_events_of_overtaken_keys_as_its_example_does() {
     let shop = with_overtaken_key();
     let settings = shop.world.settings();
     let mut rows = outboxd::replay::Rows::default();
-    let audited =
-        outboxd::Outbox::with(&settings).audit(&outboxd::outbox::Audit::new("billing"), |missing, _| {
-            rows.extend(missing.iter().map(|event| event.id));
-            true
-        });
+    let audited = shop.outbox().audit(&outboxd::outbox::Audit::new("billing"), |missing, _| {
+        rows.extend(missing.iter().map(|event| event.id));
+        true
+    });
     let mut replay = Replay::to(&shop.queue);
     replay.rows = Some(rows);
     replay.leave_overtaken(&audited.unwrap());

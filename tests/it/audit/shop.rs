@@ -1,6 +1,6 @@
 //! The fixture of the audit and replay tests: an outbox, and a consumer `billing` with its queue and inbox.
 
-use outboxd::inbox;
+use outboxd::{Outbox, inbox};
 use serde_json::Value;
 
 use crate::harness::{Message, Output, Proc};
@@ -8,6 +8,9 @@ use crate::world::{DEADLINE, World, start_shell};
 
 pub const AUDIT: &str = "outboxd audit --consumer billing --grace 0s";
 pub const REPLAY: &str = "outboxd replay --to $QUEUE";
+
+/// Without a route, the shop's events go to the queue that is named after their type. Replays go to another queue.
+pub const QUEUE: &str = "[[queue]]\nname = 'order.paid'\nconsumer = 'billing'\ndeclare = false";
 
 pub struct Shop {
     pub world: World,
@@ -21,7 +24,13 @@ impl Shop {
 
     pub fn on(mut world: World) -> Shop {
         world.sql(inbox::schema_sql());
+        world.configure(QUEUE);
         Shop { queue: world.queue(), world }
+    }
+
+    /// Returns a handle for the library's audit, which knows the consumer's queue.
+    pub fn outbox(&self) -> Outbox {
+        Outbox::with(&self.world.builder().toml(QUEUE).unwrap().build().unwrap())
     }
 
     /// Returns a shop with rows 1 to `count`, whose event ids are `e1` and so on. They were published an hour ago.

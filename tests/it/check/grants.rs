@@ -179,8 +179,8 @@ fn the_roles_script_covers_secrets_cancelling_and_the_audit_for_a_table_of_any_n
     ));
     for (role, line) in [
         ("outbox_relay", "once --min-age 0s"),
-        ("outbox_relay", "audit --consumer mailer"),
-        ("outbox_oncall", "audit --consumer mailer"),
+        ("outbox_relay", "audit --consumer mailer --type *"),
+        ("outbox_oncall", "audit --consumer mailer --type *"),
         ("outbox_relay", "check --retention 1d"),
     ] {
         let arguments = Vec::from_iter(line.split(' ').chain(["--table", "app.Events"]));

@@ -47,7 +47,7 @@ fn a_key_in_a_variable_that_takes_a_path_is_hidden() {
                 assert_hidden_and_explained(&[command], &[&urls, variables].concat());
             }
         }
-        let audit = ["audit", "--consumer", "billing"];
+        let audit = ["audit", "--consumer", "billing", "--type", "t"];
         assert_hidden_and_explained(&audit, &[&urls[..], &[("INBOX_URL_FILE", key)]].concat());
         assert_hidden_and_explained(&[&audit[..], &["--metrics-file", key]].concat(), &urls);
         assert_hidden_and_explained(&["replay", "--to", "billing", "--ids", key], &urls);

@@ -218,7 +218,7 @@ fn an_audit_and_a_dry_run_fit_the_terminal() {
     world.once(&["--min-age", "0s"], 0);
     world.sql("insert into event_inbox (consumer, event_id) select 'billing', event_id from event_outbox where id = 1");
 
-    let audit = screen(&world, "audit --consumer billing --grace 0s");
+    let audit = screen(&world, &format!("audit --consumer billing --type {queue} --grace 0s"));
     assert!(audit.contains(&format!("{RED}2 missing")), "{audit}");
     for (text, keys) in [(dry_run, 3), (without_styles(&audit), 2)] {
         assert!(text.lines().all(|row| row.len() <= 80), "{text}");
@@ -250,7 +250,7 @@ fn the_error_that_ends_a_command_sets_its_sql_apart() {
     world.outboxd(&["init", "--inbox"]);
     world.sql(&format!("grant select on event_inbox, event_inbox_purged to {}", role.name));
     world.sql("alter table event_outbox enable row level security");
-    for line in ["list", "status", "alerts", "once", "audit --consumer billing"] {
+    for line in ["list", "status", "alerts", "once", "audit --consumer billing --type t"] {
         let screen = on_terminal(&world, 80, line, &[("DATABASE_URL", &role.url)]).stdout;
         let is_policy =
             |command: &String| command.starts_with("create policy ") && command.ends_with("(true);");

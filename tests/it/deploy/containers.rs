@@ -157,8 +157,9 @@ fn the_manuals_commands_for_the_table_print_a_migration_and_log_in_as_the_owner(
     };
     let prefix = "docker compose run --rm -T ";
     let commands = PAGE.lines().filter(|line| line.trim_start_matches("sql=$(").starts_with(prefix));
-    let [print, init] = &Vec::from_iter(commands.map(|line| line.replacen(prefix, "", 1)))[..] else {
-        panic!("two commands")
+    let [print, init, declare] = &Vec::from_iter(commands.map(|line| line.replacen(prefix, "", 1)))[..]
+    else {
+        panic!("three commands")
     };
     run(print);
     world.sql(&fs::read_to_string(folder.path().join("outbox.sql")).unwrap());
@@ -169,6 +170,16 @@ fn the_manuals_commands_for_the_table_print_a_migration_and_log_in_as_the_owner(
     // A user without secret files has the relay's URL in a variable.
     let beside_variable = format!("DATABASE_URL=$(cat database_url) {}", init.replace("-e ", "env "));
     assert!(run(&beside_variable).contains("is complete already"));
+
+    let queue = crate::harness::unique("billing");
+    fs::write(folder.path().join("admin_url"), &world.amqp_url).unwrap();
+    world.configure(&format!("[[queue]]\nname = '{queue}'"));
+    run(&format!(
+        "OUTBOXD_CONFIG={} {}",
+        world.config_path(),
+        declare.replacen("-e ", "env ", 1).replace("-e ", "")
+    ));
+    assert_eq!(world.broker.queue_len(&queue), 0);
 }
 
 /// The page's services take their URLs and most settings from files, so only their variables differ.

@@ -48,11 +48,11 @@ fn show_says_which_consumers_have_handled_a_published_event_and_nothing_without_
     let said = shown(&world);
     let listed = "  billing  no record of this event\n  search   handled at 2026-01-31T10:00:00.000Z\n";
     assert!(said.contains(listed) && said.contains("outboxd status") && !said.contains("cutoff"), "{said}");
-    let consumers = json!([
-        { "name": "billing", "handled_at": null, "earlier_event_at": null },
-        { "name": "search", "handled_at": "2026-01-31T10:00:00.000Z", "earlier_event_at": null },
-    ]);
-    assert_eq!(json_of(&world, &["show", "row:1"])["inbox"]["consumers"], consumers);
+    let consumers = &json_of(&world, &["show", "row:1"])["inbox"]["consumers"];
+    assert_eq!(
+        json!([0, 1].map(|index| ["name", "handled_at", "earlier_event_at"].map(|field| &consumers[index][field]))),
+        json!([["billing", null, null], ["search", "2026-01-31T10:00:00.000Z", null]])
+    );
 
     world.sql("update event_outbox set status = 'WAITING'");
     assert!(!shown(&world).contains("billing"));

@@ -9,9 +9,9 @@ use crate::harness::{Output, Proc, wait_until};
 use crate::monitoring::{Response, address, get};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-const COMMANDS: [&str; 16] = [
+const COMMANDS: [&str; 17] = [
     "init", "check", "run", "once", "enqueue", "status", "list", "show", "retry", "skip", "purge", "config",
-    "audit", "replay", "adopt", "alerts",
+    "audit", "replay", "adopt", "alerts", "declare",
 ];
 
 /// Returns the entries in this `part` of `surface.json`.

@@ -16,12 +16,14 @@ fn restored() -> World {
     for file in ["tables/table-v2.sql", "replays.sql"] {
         world.database.connect().batch_execute(&stored(file)).unwrap();
     }
+    // This is the changelog's step for an audit without flags.
+    world.configure("[[queue]]\nname = 'order.paid'\nconsumer = 'shipping'\ndeclare = false");
     world
 }
 
 /// Runs a line of the shell, and returns the JSON that it prints.
 fn json(world: &World, line: &str, code: i32) -> Value {
-    let output = run_in_shell(line, &world.env());
+    let output = run_in_shell(line, &[&world.env()[..], &[("OUTBOXD_CONFIG", world.config_path())]].concat());
     assert_eq!(output.code, Some(code), "{line}: {output:?}");
     serde_json::from_str(&output.stdout).unwrap()
 }
@@ -64,8 +66,6 @@ fn the_commands_of_an_incident_keep_their_fields_and_exit_codes() {
 #[test]
 fn a_replay_that_was_interrupted_before_the_upgrade_resumes() {
     let mut world = restored();
-    // The audit would leave this event undecided, because the consumer has handled none of its type.
-    world.sql("delete from event_outbox where event_type = 'unsendable'");
     let vhost = world.amqp_url.rsplit('/').next().unwrap().to_owned();
     for (queue, first, line) in [
         ("by-filter", 100, "outboxd replay --type 'order.*' --since 7d"),

@@ -16,6 +16,10 @@ const ROUTES: &str = r#"
     event_type = "order.*"
     exchange = "orders"
     routing_key = "{ordering_key}.{event_type}"
+
+    [[queue]]
+    name = "billing"
+    bindings = [{ exchange = "orders", routing_key = "eu.#" }]
 "#;
 
 /// Returns the row ids of the events that the consumer `billing` has missed.
@@ -32,7 +36,6 @@ fn missing_rows(mut outbox: Outbox) -> outboxd::Result<Vec<i64>> {
 fn an_outbox_made_from_settings_audits_by_the_configured_routes() {
     let mut world = World::new();
     world.sql(inbox::schema_sql());
-    // The consumer has handled only the first event, so it is known to receive the routing key of `eu` alone.
     let history = "
         insert into event_outbox (event_id, event_type, payload, ordering_key, status, created_at, published_at)
         select 'e' || n, 'order.paid', '{}', case when n = 3 then 'us' else 'eu' end, 'PUBLISHED',
@@ -43,8 +46,10 @@ fn an_outbox_made_from_settings_audits_by_the_configured_routes() {
     let settings = world.builder().toml(ROUTES).unwrap().build().unwrap();
 
     assert_eq!(missing_rows(Outbox::with(&settings)).unwrap(), [2]);
-    // By the default route all three events have one routing key, so the third seems to be missing too.
-    assert_eq!(missing_rows(Outbox::with(&world.settings())).unwrap(), [2, 3]);
+    assert_eq!(
+        missing_rows(Outbox::with(&world.settings())).unwrap_err().kind(),
+        outboxd::error::Kind::Configuration
+    );
 }
 
 #[test]
@@ -53,7 +58,8 @@ fn an_audit_reads_the_inbox_in_the_database_of_other_settings() {
     let row = world.insert_with("order.paid", "{}", "status, published_at", "'PUBLISHED', now()");
     inbox::init_with(&consumer.settings()).unwrap();
     consumer.sql(&format!("insert into event_inbox values ('billing', '{}')", world.row(row).event_id));
-    let audit = Audit::new("billing").with_inbox(&consumer.settings());
+    let mut audit = Audit::new("billing").with_inbox(&consumer.settings());
+    audit.routing_keys.push("#".into());
     assert_eq!(Outbox::with(&world.settings()).audit(&audit, |_, _| true).unwrap().handled, 1);
 }
 

@@ -11,8 +11,7 @@ const INCIDENT: &str = include_str!("../../../docs/incident.md");
 const SECRETS: &str = include_str!("../../../docs/secrets.md");
 
 #[test]
-fn the_guide_prints_the_recommended_configuration_and_the_end_of_the_queues_script() {
+fn the_guide_prints_the_recommended_configuration() {
     let printed: toml::Table = manual::block(FIRST_STEPS, "toml").parse().unwrap();
     assert_eq!(printed, include_str!("../../../packaging/recommended.toml").parse().unwrap());
-    assert!(include_str!("../../../packaging/declare.py").contains(manual::block(FIRST_STEPS, "python")));
 }

@@ -17,7 +17,7 @@ use crate::outbox::{Outbox, Reference, Status};
 use crate::replay::Rows;
 
 /// The number of ids that are looked up in the outbox at once.
-const BATCH: usize = 900;
+pub(in crate::cli::operate) const BATCH: usize = 900;
 
 /// At most this many ids that are not found get their own error message.
 const NOT_FOUND_SHOWN: u64 = 10;
@@ -26,9 +26,11 @@ const FORMS: &str = "give one id per line, or columns under a header with event_
     audit or list, add --json there";
 
 #[derive(Default)]
-pub(super) struct FoundRows {
-    pub(super) rows: Rows,
-    pub(super) not_found: u64,
+pub(in crate::cli::operate) struct FoundRows {
+    pub(in crate::cli::operate) rows: Rows,
+    pub(in crate::cli::operate) not_found: u64,
+    /// The consumer whose audit has listed the rows, if the input is an audit.
+    pub(in crate::cli::operate) audited_consumer: Option<String>,
     /// The number of events that may be missing, and that the audit has left out of the input.
     pub(super) undecided: u64,
     /// The keys that such an audit has found overtaken.
@@ -36,7 +38,7 @@ pub(super) struct FoundRows {
     is_from_file: bool,
 }
 
-pub(super) fn find(
+pub(in crate::cli::operate) fn find(
     outbox: &mut Outbox,
     names: &[Reference],
     path: Option<&Path>,
@@ -49,7 +51,7 @@ pub(super) fn find(
         if batch.len() < BATCH { Ok(()) } else { found.add(outbox, std::mem::take(&mut batch)) }
     };
 
-    let AuditFacts { selection, undecided, overtaken } = match path {
+    let AuditFacts { consumer, selection, undecided, overtaken } = match path {
         None => AuditFacts::default(),
         Some(path) if path == Path::new("-") => input::read(stdin().lock(), each)?,
         Some(path) => {
@@ -62,6 +64,7 @@ pub(super) fn find(
         }
     };
     found.add(outbox, batch)?;
+    found.audited_consumer = consumer;
     found.undecided = undecided;
     found.overtaken = overtaken;
     if let Some(selection) = selection {

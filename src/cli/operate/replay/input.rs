@@ -31,6 +31,7 @@ pub(super) struct InputEvent {
 /// What the JSON of an audit says about its list. Any other input has the default.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct AuditFacts {
+    pub(super) consumer: Option<String>,
     pub(super) selection: Option<String>,
     /// The number of events that may be missing, and are not in the list.
     pub(super) undecided: u64,
@@ -38,7 +39,7 @@ pub(super) struct AuditFacts {
 }
 
 pub(super) fn refusal(why: impl fmt::Display) -> Error {
-    Error::new(Kind::Invalid, format!("--ids: {why}; nothing was sent"))
+    Error::new(Kind::Invalid, format!("--ids: {why}; nothing was sent or changed"))
 }
 
 type Each<'a> = &'a mut dyn FnMut(InputEvent) -> Result<(), Error>;
@@ -166,6 +167,7 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
                     fields.next_value_seed(&mut *self)?;
                     has_events = true;
                 }
+                "consumer" => facts.consumer = fields.next_value()?,
                 "selection" => facts.selection = fields.next_value()?,
                 "undecided" => facts.undecided = fields.next_value()?,
                 "overtaken" => facts.overtaken.count = fields.next_value()?,
@@ -175,6 +177,10 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
                         let why = format!("the input comes from a command that failed: {error:.200}");
                         return Err(de::Error::custom(self.failed.insert(refusal(why))));
                     }
+                }
+                "consumers" => {
+                    let why = "the input is an audit of all consumers; add --consumer to that audit";
+                    return Err(de::Error::custom(self.failed.insert(refusal(why))));
                 }
                 "next_after" => {
                     if fields.next_value::<Option<i64>>()?.is_some() {

@@ -159,7 +159,7 @@ fn the_mistakes_of_routes_and_sources_are_reported_together_in_words_that_fit_co
         .build()
         .unwrap_err();
     let expected = [
-        "declare: unknown; this is a key of a route or a source, and not a setting",
+        "declare: unknown; this is a key of a route, a queue or a source, and not a setting",
         "pending of source 1: is empty; fill in SQL that refers to the table's columns",
         "min_age of source 1: this is a setting, and not a key of a source; give it to the builder",
         "declare of source 1: unknown; this key belongs to a route",

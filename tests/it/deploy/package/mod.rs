@@ -14,7 +14,7 @@ use crate::world::{BUILT_BINARY, OUTBOXD, World};
 const CONFIGURATION: &str = "/etc/outboxd/outboxd.toml";
 
 /// The files that the package installs, with their modes. All other files belong to the manual.
-const FILES: [(&str, &str); 18] = [
+const FILES: [(&str, &str); 17] = [
     ("-rw-r-----", CONFIGURATION),
     ("-rwxr-xr-x", "/usr/bin/outboxd"),
     ("-rw-r--r--", "/usr/lib/systemd/system/outboxd-once.service"),
@@ -29,7 +29,6 @@ const FILES: [(&str, &str); 18] = [
     ("-rw-r--r--", "/usr/share/doc/outboxd/examples/outboxd.cron"),
     ("-rw-r--r--", "/usr/share/doc/outboxd/packaging/alerts.yml"),
     ("-rw-r--r--", "/usr/share/doc/outboxd/packaging/grafana-dashboard.json"),
-    ("-rw-r--r--", "/usr/share/outboxd/declare.py"),
     ("-rw-r--r--", "/usr/share/outboxd/recommended.toml"),
     ("-rw-r--r--", "/usr/share/outboxd/roles.sql"),
     ("drwxr-x---", "/etc/outboxd/"),

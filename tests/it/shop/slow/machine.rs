@@ -73,7 +73,7 @@ impl Machine {
             include_str!("../../../../packaging/outboxd.service"),
         );
         // Each machine needs a port of its own for the metrics, so the package's files are localised too.
-        for name in ["roles.sql", "declare.py", "recommended.toml"] {
+        for name in ["roles.sql", "recommended.toml"] {
             let text = fs::read_to_string(format!("packaging/{name}")).unwrap();
             machine.write(&format!("/usr/share/outboxd/{name}"), &machine.localised(&text));
         }

@@ -19,6 +19,8 @@ use reader::{Reader, between};
 /// This is more than the consumer's prefetch limit, so some messages are only in the queue when it is deleted.
 const ORDERS: i64 = 120;
 
+const EXAMPLE_ID: &str = "01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W";
+
 struct Shop {
     database: Client,
     machine: Machine,
@@ -50,35 +52,45 @@ fn the_runbooks_lead_through_a_missing_binding_a_full_queue_and_an_outage_of_the
 
     shop.machine.broker().declare_queue("everything", &[]);
     shop.machine.broker().bind("everything", "orders", "#");
+    lose_the_binding_beside_another(&mut shop, &mut on_call);
+    shop.machine.rabbit.ctl(&["purge_queue", "-p", "shop", "everything"]);
     send_a_password_reset(&mut shop);
-    lose_the_binding_beside_another(&mut shop);
 }
 
-/// The other queue still takes the events, so only the audit notices the loss.
-fn lose_the_binding_beside_another(shop: &mut Shop) {
+/// The other queue still takes the events, so none of them fails.
+fn lose_the_binding_beside_another(shop: &mut Shop, on_call: &mut Reader) {
     let audit = shop.machine.read("/etc/cron.d/outboxd-audit");
     shop.machine.broker().unbind("billing", "orders", "order.#");
-    shop.sql(&format!(
-        "select outbox_append('order.paid', '{{}}', 'order-' || n) from generate_series(1, {ORDERS}) as n"
-    ));
+    shop.append("order.returned");
     shop.wait_until_published();
-    assert!(shop.calls_uptime_service(&audit), "the consumer may only be behind");
-    shop.sql(
-        "update event_outbox set created_at = created_at - interval '2 hours', published_at = published_at - interval '2 hours';
-        update event_inbox set received_at = received_at - interval '2 hours'",
+    assert!(
+        shop.is_uptime_service_called() && shop.calls_uptime_service(&audit),
+        "the consumer may only be behind"
     );
-    assert!(shop.is_uptime_service_called() && !shop.calls_uptime_service(&audit));
+    shop.sql(
+        "update event_outbox set created_at = created_at - interval '6 minutes', published_at = published_at - interval '6 minutes';
+        update event_inbox set received_at = received_at - interval '6 minutes'",
+    );
+    assert!(!shop.is_uptime_service_called() && !shop.calls_uptime_service(&audit));
+    let (_, alerts) = on_call.run(&mut shop.machine, "outboxd alerts");
+    assert!(alerts.contains("has not handled") && alerts.contains("messages_unacknowledged"), "{alerts}");
+
+    on_call.follow(&mut shop.machine, between(INCIDENT, "Lost messages", "Confirm"));
+    on_call.follow(&mut shop.machine, between(INCIDENT, "2. Stop", "3. Restore"));
+    recover(shop, on_call);
+    assert!(shop.calls_uptime_service(&audit));
 }
 
 fn send_a_password_reset(shop: &mut Shop) {
-    let insert = |path, before: &str, text: &str| {
-        shop.machine.write(path, &shop.machine.read(path).replace(before, &format!("{text}{before}")));
-    };
-    insert("/opt/shop/declare.py", "broker.close()", manual::block(SECRETS, "python"));
-    insert("/etc/outboxd/outboxd.toml", "[[route]]", manual::block(SECRETS, "toml"));
-    insert("/etc/outboxd/outboxd.toml", r#""billing.dead"]"#, r#""mailer", "#);
+    let path = "/etc/outboxd/outboxd.toml";
+    let [queue, route] =
+        ["1. Declare a queue without dead-lettering", "2. Route the type directly to that queue"]
+            .map(|heading| manual::blocks_under(SECRETS, heading)[0]);
+    shop.machine
+        .write(path, &(shop.machine.read(path).replace("[[route]]", &format!("{route}[[route]]")) + queue));
     let mut root = Reader::default();
-    let declare = manual::blocks_under(DEPLOY, "5. Declare the exchange and the queues")[1];
+    let declare = manual::blocks_under(DEPLOY, "6. Declare the queues")[0];
+    root.ignores_output = true;
     root.follow(&mut shop.machine, &format!("```console\n{declare}```"));
     root.follow(
         &mut shop.machine,
@@ -126,6 +138,7 @@ fn fill_the_queue(shop: &mut Shop, on_call: &mut Reader) {
     shop.wait_until_handled();
     on_call.follow(&mut shop.machine, between(INCIDENT, "3. Retry the rejected", "An outage"));
     confirm_that_it_is_over(shop, on_call);
+    shop.machine.rabbit.ctl(&["clear_policy", "-p", "shop", "limit"]);
 }
 
 fn stop_the_broker(shop: &mut Shop, on_call: &mut Reader) {
@@ -170,7 +183,6 @@ fn lose_the_queue_beside_a_second_one(shop: &mut Shop, on_call: &mut Reader) {
     assert!(status.contains(r#"alert: queue "billing" is missing"#), "{status}");
     assert!(status.matches("alert:").count() == 1 && !status.contains("warning"), "{status}");
 
-    on_call.follow(&mut shop.machine, between(INCIDENT, "If a second queue", "If the queue has already"));
     on_call.follow(&mut shop.machine, between(INCIDENT, "2. Stop", "3. Restore"));
     shop.append("order.closed");
     recover(shop, on_call);
@@ -224,7 +236,8 @@ fn let_the_consumer_fail(shop: &mut Shop, on_call: &mut Reader) {
             && machine.journal("billing").contains(&id)
     });
     let give_up = manual::blocks_under(CONSUMERS, "If a message always fails")[0];
-    shop.sql(&give_up.replace("01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W", &id));
+    let (has_succeeded, printed) = on_call.run(&mut shop.machine, give_up.replace(EXAMPLE_ID, &id).trim());
+    assert!(has_succeeded, "{printed}");
     shop.assert_handled_once_and_in_order();
 }
 
