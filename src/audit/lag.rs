@@ -137,9 +137,10 @@ struct Suspect<'a> {
 }
 
 impl Suspect<'_> {
-    /// Returns whether any unhandled event seems to precede the consumer's beginning.
+    /// Returns whether any unhandled event seems to precede the consumer's beginning, or its oldest row.
     fn has_earlier_events(&self) -> bool {
-        self.unhandled.iter().any(|row| self.evidence.judge(&row.publication) == Unhandled::BeforeStart)
+        let mut judged = self.unhandled.iter().map(|row| self.evidence.judge(&row.publication));
+        judged.any(|unhandled| matches!(unhandled, Unhandled::BeforeStart | Unhandled::MaybePurged))
     }
 
     fn late(&self, now: f64) -> Option<LateQueue> {

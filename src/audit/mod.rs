@@ -282,11 +282,11 @@ impl Audited {
                 self.start = self.start.max(event.published + 0.001).max(evidence.start().unwrap_or(0.0));
             }
             Unhandled::BeforeStart | Unhandled::BeforeCutoff => self.not_known += 1,
+            Unhandled::MaybePurged | Unhandled::Missing if is_in_grace => self.on_their_way += 1,
             Unhandled::MaybePurged => {
                 self.not_known += 1;
                 self.maybe_missing += 1;
             }
-            Unhandled::Missing if is_in_grace => self.on_their_way += 1,
             Unhandled::Missing => {
                 self.missing += 1;
                 self.maybe_purged += u64::from(evidence.may_have_had_row(event));

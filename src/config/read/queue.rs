@@ -135,7 +135,11 @@ fn conflict(queue: &Queue, earlier: &[Queue], routing: &RouteTable) -> Option<(&
     if queue.is_ours
         && queue.bindings.iter().any(|binding| binding.routing_key != "#" && ignores_key(binding))
     {
-        Some(("bindings", "a fanout or headers exchange ignores the routing key, so write \"#\" for it"))
+        Some((
+            "bindings",
+            "a fanout or headers exchange ignores the routing key, so write \"#\" to get all its events; for a \
+             binding by headers, set declare = false",
+        ))
     } else if earlier.iter().any(|other| other.name == queue.name) {
         Some(("name", "an earlier queue has this name; give that queue all the bindings"))
     } else if queue.dead_letters.as_ref().is_some_and(|name| name.len() > SHORT_STRING_MAX) {

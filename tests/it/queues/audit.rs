@@ -74,6 +74,17 @@ fn the_hourly_audit_reports_the_loss_of_a_consumer_that_may_wait_longer_than_its
 }
 
 #[test]
+fn a_job_that_has_never_run_is_reported_only_after_its_max_wait() {
+    let mut consumers = Consumers::new();
+    consumers.configure("", "max_wait = '2d'\nbindings = [{ exchange = '', since = 2026-01-01T00:00:00Z }]");
+    consumers.publish("waits", "pin", 30 * 60, &[]);
+    consumers.shop.run(0, "outboxd audit --since 1d");
+    consumers.publish("late", "pin", 48 * 60 + 10, &[]);
+    consumers.shop.says(75, "outboxd audit --since 1d", &["1 event undecided"]);
+    consumers.shop.says(0, "outboxd check", &["its inbox has no row with that name"]);
+}
+
+#[test]
 fn an_audit_that_knows_neither_a_queue_nor_the_types_refuses() {
     let mut consumers = Consumers::new();
     consumers.publish("paid", "order.paid", 30, &["billing"]);
