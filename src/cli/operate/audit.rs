@@ -45,7 +45,7 @@ pub(super) fn command() -> Command {
         .arg(
             valued(GRACE, "grace", "TIME")
                 .value_parser(filter::duration)
-                .help("events published this recently do not count as missing yet [max_wait, or 1m]"),
+                .help("events published this recently are not missing yet [max_wait, or 1m]"),
         )
         .arg(filter::after().requires("consumer"))
         .arg(filter::json())

@@ -37,7 +37,7 @@ pub(super) fn flags_except(command: Command, unwanted: &[&str]) -> Command {
         many(flag("filter_status", "status", "STATUS").value_parser(status).value_delimiter(','))
             .help("only events with this status, or with one of a list such as dead,failed"),
         time("filter_older_than", "older-than")
-            .help("only events this old, such as 7d; a WAITING reminder ages once it is due"),
+            .help("only events this old, such as 7d; a WAITING reminder ages once due"),
         time("filter_newer_than", "newer-than")
             .help("only events created, or EXPIRED events expired, at most this long ago"),
         moment("filter_since", "since")
