@@ -52,9 +52,9 @@ pub(crate) struct Lag {
 pub(crate) struct LateQueue {
     pub(crate) queue: String,
     pub(crate) consumer: String,
-    /// The number of such events in the sample.
+    /// The number of unhandled events in the sample.
     pub(crate) events: u64,
-    /// The time since the oldest of them was published.
+    /// The time since the oldest of the unhandled events was published.
     pub(crate) oldest: Wait,
 }
 

@@ -111,7 +111,7 @@ pub struct Audited {
     pub(crate) first_reused: Option<i64>,
     /// The number of events in `not_known` that reach a queue of the consumer today, but precede its first event.
     pub(crate) before_start: u64,
-    /// A time after the last of those, from which the consumer has got its events. It is in seconds since 1970.
+    /// The `since` that would leave the events of `before_start` out, in seconds since 1970.
     pub(crate) start: f64,
     /// The number of missing events that may have been handled, if a purge has deleted their inbox rows. They are older
     /// than the inbox's oldest row, or were written before the inbox's cutoff and were due after it.

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Values, values};
 
-/// A list has fewer ids than this. They take 4 MB, and cover a day of five events a second.
+/// A period with this many rows is walked by id instead. Their ids take 4 MB, and cover a day of five events a second.
 const IDS_MAX: i64 = 500_000;
 
 /// Returns the ascending ids of all rows that may match the filter, whose values are in `parameters`. Returns `None` if
