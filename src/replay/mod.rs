@@ -30,12 +30,9 @@
 //! # Ok(())
 //! # }
 //! ```
-//! Without a filter, the audit infers from the inbox which events the consumer should get. An event of a new type or
-//! routing key is then [undecided](crate::outbox::Audited::undecided), so set `event_types` in the
-//! [`filter`](crate::outbox::Audit::filter), or [`routing_keys`](crate::outbox::Audit::routing_keys), to the queue's
-//! bindings. The audit begins at the consumer's first event. If the queue was missing at first, also set
-//! `published_since`. An event counts as missing only once it was published longer ago than
-//! [`grace`](crate::outbox::Audit::grace), which is a minute by default.
+//! Unless a binding has `since`, the audit begins at the consumer's first event. If the queue was missing at first, set
+//! `published_since` in the [`filter`](crate::outbox::Audit::filter). An event counts as missing only once it was
+//! published longer ago than [`grace`](crate::outbox::Audit::grace), which is a minute by default.
 
 mod rows;
 mod run;
@@ -171,6 +168,11 @@ impl Replay {
         }
     }
 
+    /// Returns whether the replay names its events, instead of selecting them only by type, key or period.
+    fn has_ids(&self) -> bool {
+        self.rows.is_some() || !self.filter.events.is_empty()
+    }
+
     /// Leaves out the events of each ordering key of which the consumer has handled a later event than a missing one.
     /// A consumer that stores each event's state would otherwise end on an old state. If the audit has found more such
     /// keys than it names, every event with a key is left out. Such a replay is not [complete](Replayed::is_complete).
@@ -192,8 +194,9 @@ impl Replay {
     /// # Errors
     /// Fails if a server cannot be reached or denies access, if the queue or the checkpoint table does not exist, if
     /// the queue's name or the rate is invalid, if `retention` is zero, if row security allows the role no row, or if
-    /// the settings have no routes while a working relay has some. The checkpoint survives an error, except that a
-    /// missing queue's checkpoints are deleted.
+    /// the settings have no routes while a working relay has some. Also fails if the replay names no events, and its
+    /// period begins before the `since` of one of [the queue's bindings](crate::config::NewQueue::binding_since). The
+    /// checkpoint survives an error, except that a missing queue's checkpoints are deleted.
     ///
     /// `Ok` alone does not mean that every event was sent, so check [`Replayed::is_complete`].
     pub fn run_with(

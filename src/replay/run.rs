@@ -6,7 +6,7 @@ use std::iter::repeat_with;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::start::Start;
+use super::start::{Start, refuse_period_before_since};
 use super::window::{ReplayOutcome, ReplayWindow};
 use super::{Replay, Replayed, Rows, Stopped};
 use crate::config::OnDead;
@@ -72,12 +72,15 @@ struct ReplayRun<'a> {
 
 pub(super) fn run(
     replay: &Replay,
-    outbox: Outbox,
+    mut outbox: Outbox,
     should_continue: &mut dyn FnMut(&Replayed) -> bool,
 ) -> Result<Replayed> {
     let config = &*outbox.config.clone();
     let vhost = publisher::vhost(config.amqp_url.expose());
     let selection = selection(replay)?;
+    if let Some(queue) = config.queue(&replay.queue) {
+        refuse_period_before_since(replay, queue, outbox.now()?)?;
+    }
     let mut store = CheckpointStore::new(outbox, vhost, replay.queue.clone(), selection);
     let mut session = open(config, NodeOrder::Random)?;
     if !replay.dry_run && !store.lock()? {
@@ -212,7 +215,9 @@ impl ReplayRun<'_> {
                 expected += count_gone(&mut self.store.outbox, &filter.events)?;
             }
             let mut cursor = published::walk(&mut self.store.outbox, &filter, Span { after: None, ..span })?;
-            while let Some(rows) = cursor.next(&mut self.store.outbox)? {
+            while let Some(mut rows) = cursor.next(&mut self.store.outbox)? {
+                // A table without a primary key may repeat an id, and one fetch finds all rows of that id.
+                rows.dedup();
                 expected += rows.len() as u64;
                 let (skipped, rows) = rows.split_at(rows.partition_point(|row| Some(*row) <= span.after));
                 let overtaken = self.count_overtaken(skipped)?;

@@ -123,14 +123,10 @@ impl ReplayWindow {
     }
 }
 
-fn has_ids(replay: &Replay) -> bool {
-    replay.rows.is_some() || !replay.filter.events.is_empty()
-}
-
 /// Returns whether only a wide selection has taken an event whose route names another queue than the replay's.
 fn is_for_another_queue(event: &Event, replay: &Replay, config: &Settings) -> bool {
     let queue = config.routing.only_queue(event, &replay.filter.event_types);
-    !has_ids(replay) && queue.is_some_and(|queue| queue != replay.queue)
+    !replay.has_ids() && queue.is_some_and(|queue| queue != replay.queue)
 }
 
 /// Returns whether a listed event reaches other declared queues, and not the replay's. That happens if one consumer's
@@ -139,7 +135,7 @@ fn is_for_another_queue(event: &Event, replay: &Replay, config: &Settings) -> bo
 fn is_for_other_consumers(event: &Event, replay: &Replay, config: &Settings) -> bool {
     // Nothing depends on the bindings of a queue that others declare and that has no inbox, so they may be incomplete.
     let is_described = |queue: &&Queue| queue.is_ours || queue.consumer.is_some();
-    let Some(own) = config.queue(&replay.queue).filter(is_described).filter(|_| has_ids(replay)) else {
+    let Some(own) = config.queue(&replay.queue).filter(is_described).filter(|_| replay.has_ids()) else {
         return false;
     };
     let Ok(destination) = config.routing.route(&event.event_type).address(event) else { return false };

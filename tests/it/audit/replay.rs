@@ -331,10 +331,13 @@ fn replay_sends_each_of_two_rows_with_the_same_id_once() {
     shop.sql("alter table event_outbox drop constraint event_outbox_pkey, alter id drop identity");
     shop.set("id = 2 where id = 3");
     shop.json(0, &format!("{REPLAY} --since 1d --dry-run"), json!({ "sent": 4 }));
-    shop.json(0, &format!("{REPLAY} --since 1d"), json!({ "sent": 4 }));
-    let mut arrivals = shop.arrivals();
-    arrivals.sort();
-    assert_eq!(arrivals, named(1..=4));
+    // At this rate a fetch takes two ids, so the two rows with the id 2 could fall into different fetches.
+    for rate in ["", "--rate 2"] {
+        shop.json(0, &format!("{REPLAY} --since 1d {rate}"), json!({ "sent": 4 }));
+        let mut arrivals = shop.arrivals();
+        arrivals.sort();
+        assert_eq!(arrivals, named(1..=4));
+    }
 }
 
 #[test]

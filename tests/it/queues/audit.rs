@@ -1,5 +1,7 @@
 //! What `audit`, `replay` and `show` learn from the queues.
 
+use std::time::{Duration, SystemTime};
+
 use serde_json::json;
 
 use super::Consumers;
@@ -113,6 +115,28 @@ fn a_replay_leaves_the_listed_events_that_reach_only_other_queues() {
     let config = std::fs::read_to_string(shop.world.config_path()).unwrap();
     shop.world.configure(&config.replace("consumer = 'mailer'", "consumer = ''"));
     shop.run(0, &format!("echo 1 | outboxd replay --to {mailer} --ids -"));
+}
+
+#[test]
+fn the_replay_of_a_period_that_begins_before_the_since_of_a_binding_is_refused() {
+    let mut consumers = Consumers::new();
+    consumers.publish("too old", "order.paid", 50, &[]);
+    consumers.publish("new", "order.paid", 10, &[]);
+    let since = humantime::format_rfc3339_nanos(SystemTime::now() - Duration::from_secs(30 * 60));
+    consumers.configure(&format!(", since = {since}"), "");
+    let shop = &consumers.shop;
+    shop.run(64, &format!("{REPLAY} --type order.paid --dry-run"));
+    let said = shop.says(64, &format!("{REPLAY} --since 1d"), &["reaches further back"]);
+    assert_eq!(shop.take().len(), 0);
+
+    let printed = said.split_once("since = ").unwrap().1.split_once(',').unwrap().0;
+    for (flags, sent) in
+        [(&*format!("--since {printed}"), "new"), ("--since 20m", "new"), ("--id row:1", "too old")]
+    {
+        shop.run(0, &format!("{REPLAY} {flags}"));
+        assert_eq!(shop.arrivals(), [sent]);
+    }
+    shop.run(0, &format!("outboxd replay --to {} --since 1d", consumers.mailer));
 }
 
 #[test]
