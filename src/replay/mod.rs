@@ -95,9 +95,9 @@ pub struct Replayed {
     /// The number of events that this run has left out, because their route sends them straight to another queue. That
     /// is no failure. Such an event is sent if the replay names it, its type, or the pattern of its route.
     pub other: u64,
-    /// The number of events that the replay names, and that this run has left out because they reach only other
+    /// The number of events that this run has left out because they reach only other
     /// [queues of the settings](crate::config::NewQueue). This happens only if the settings have the replay's queue
-    /// too.
+    /// too, and if that queue has a binding or the replay names its events.
     pub for_others: u64,
     /// The row ids of the first ten of those events.
     pub for_others_rows: Vec<i64>,

@@ -25,7 +25,7 @@ pub(super) enum ReplayOutcome {
     Expired,
     /// The event's route sends it to another queue, and nobody has asked for this event or its type.
     ForAnotherQueue,
-    /// The replay names the event, but by the configuration it reaches only other queues.
+    /// By the configuration, the event reaches only other queues.
     ForOtherConsumers,
     /// The event is secret, so only the consumer of its route may get it. Its payload is erased, or will be soon.
     Secret,
@@ -129,15 +129,17 @@ fn is_for_another_queue(event: &Event, replay: &Replay, config: &Settings) -> bo
     !replay.has_ids() && queue.is_some_and(|queue| queue != replay.queue)
 }
 
-/// Returns whether a listed event reaches other declared queues, and not the replay's. That happens if one consumer's
-/// audit is piped to the queue of another. A binding's `since` does not count here, so that a consumer can get earlier
-/// events.
+/// Returns whether an event reaches other declared queues, and not the replay's. That happens if one consumer's audit
+/// is piped to the queue of another, or if `--type` is wider than the queue's bindings. A binding's `since` does not
+/// count here, so that a consumer can get earlier events.
 fn is_for_other_consumers(event: &Event, replay: &Replay, config: &Settings) -> bool {
     // Nothing depends on the bindings of a queue that others declare and that has no inbox, so they may be incomplete.
     let is_described = |queue: &&Queue| queue.is_ours || queue.consumer.is_some();
-    let Some(own) = config.queue(&replay.queue).filter(is_described).filter(|_| replay.has_ids()) else {
+    let Some(own) = config.queue(&replay.queue).filter(is_described) else { return false };
+    // A new consumer gets its history through a queue without a binding.
+    if !replay.has_ids() && own.bindings.iter().all(|binding| binding.exchange.is_empty()) {
         return false;
-    };
+    }
     let Ok(destination) = config.routing.route(&event.event_type).address(event) else { return false };
     let reaches = |queue: &Queue| queue.bindings_for(&destination).next().is_some();
     !reaches(own) && config.queues.iter().any(reaches)

@@ -310,7 +310,8 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64, undecided: u64)
     if replayed.for_others > 0 {
         let rows = Vec::from_iter(replayed.for_others_rows.iter().map(|row| format!("row:{row}"))).join(" ");
         let why = format!(
-            "by the configuration, they reach only other queues than this one, such as {rows}; check --to"
+            "by the configuration, they reach only other queues than this one, such as {rows}; check --to \
+             and the selection"
         );
         lines.push(report::left(events(replayed.for_others)).text(why));
     }

@@ -118,6 +118,24 @@ fn a_replay_leaves_the_listed_events_that_reach_only_other_queues() {
 }
 
 #[test]
+fn the_replay_of_a_period_to_a_bound_queue_leaves_the_events_that_reach_only_other_queues() {
+    let mut consumers = Consumers::new();
+    consumers.configure("", "bindings = [{ exchange = 'amq.topic', routing_key = 'order.paid' }]");
+    for event_type in ["order.created", "order.paid"] {
+        consumers.publish(event_type, event_type, 30, &[]);
+    }
+    let Consumers { shop, mailer, .. } = &consumers;
+    let replay = format!("outboxd replay --to {mailer} --type 'order.*' --since 1d");
+    shop.says(75, &replay, &["sent 1 event", "only other queues", "row:1"]);
+    assert_eq!(shop.world.arrivals(mailer), ["order.paid"]);
+
+    // This is how the manual gives a new consumer the history.
+    consumers.configure("", "");
+    shop.run(0, &replay);
+    assert_eq!(shop.world.arrivals(mailer), ["order.created", "order.paid"]);
+}
+
+#[test]
 fn the_replay_of_a_period_that_begins_before_the_since_of_a_binding_is_refused() {
     let mut consumers = Consumers::new();
     consumers.publish("too old", "order.paid", 50, &[]);
