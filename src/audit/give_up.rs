@@ -17,7 +17,8 @@ use crate::outbox::operate::query::Fields;
 use crate::outbox::sql::{self, ClientExt, values};
 
 const WHAT: &str = "giving events up in event_inbox";
-const GRANT: &str = "the role needs insert on event_inbox, which roles.sql grants to the people on call";
+const GRANT: &str = "the role needs insert on event_inbox, which roles.sql grants to the people on call; if the \
+    consumer's [[queue]] has an inbox_url_file, that file must have your login, and not the relay's";
 
 /// One consumer's rows in its inbox.
 pub(crate) struct ConsumerInbox {

@@ -84,8 +84,8 @@ fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<QueueCo
         QueueState::Missing(why) => (
             format!("is missing ({why})"),
             Remedy::step(
-                "if it held messages, follow docs/incident.md before you declare it; otherwise declare it, \
-                 or correct its name in the configuration; see:",
+                "if it was deleted, follow \"A lost queue\" in docs/incident.md before you declare it; \
+                 otherwise declare it, or correct its name in the configuration; see:",
                 list,
             ),
         ),

@@ -210,6 +210,11 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, opening: Option<&dyn Fn() ->
     let mut reached = None;
     let result = outbox.audit(audit, |missing, so_far| {
         if !missing.is_empty() {
+            // Without a heading, the events would seem to belong to the previous consumer's summary.
+            if audit.is_one_of_all && opening.is_none() && !has_events {
+                let heading = Line::new(format_args!("{} has not handled these events:", audit.consumer));
+                progress::above(|| print::lines([heading]));
+            }
             progress::above(|| match (opening, print::terminal()) {
                 (Some(opening), _) => {
                     print_as_json(missing, &if has_events { ",".into() } else { opening() + "\n " })

@@ -30,6 +30,7 @@ fn one_audit_covers_all_consumers_and_cannot_be_replayed_to_one_queue() {
     }
     assert_eq!(metrics.matches("# TYPE outboxd_audit_success").count(), 1);
 
+    shop.says(75, "outboxd audit", &["mailer has not handled these events:\nID "]);
     shop.run(0, "outboxd audit --grace 1h");
     shop.run(64, "outboxd audit --after 1");
     shop.says(64, &format!("outboxd audit --json | {REPLAY} --ids -"), &["--consumer"]);

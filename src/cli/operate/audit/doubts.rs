@@ -65,8 +65,8 @@ fn warn_of_uncertain_counts(audited: &Audited) {
     if audited.maybe_purged > 0 {
         let count = events(audited.maybe_purged);
         print::warning(format_args!(
-            "counted {count} as missing, although they were written before the inbox's oldest row or its cutoff; \
-             they may have been handled, if their inbox rows have been deleted since"
+            "counted {count} from before the inbox's oldest row or its cutoff as missing; such an event may have \
+             been handled, if its inbox row has been deleted since"
         ));
     }
 }
@@ -115,9 +115,10 @@ fn explain_undecided(audit: &Audit, audited: &Audited) {
     if audited.maybe_missing > 0 {
         let count = events(audited.maybe_missing);
         print::error(format_args!(
-            "{count} may be missing, but the inbox's oldest row is newer; if no inbox rows were deleted, add \
-             --consumer and --since to list these events; otherwise record the time up to which rows were deleted in \
-             event_inbox_purged"
+            "{count} may be missing for {}, but its inbox has no row that is as old; if no inbox rows were deleted, \
+             add --consumer and --since to list these events; otherwise record the time up to which rows were deleted \
+             in event_inbox_purged",
+            audit.consumer
         ));
     }
     if let Some(row) = audited.first_reused {
