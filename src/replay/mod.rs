@@ -97,7 +97,7 @@ pub struct Replayed {
     pub other: u64,
     /// The number of events that this run has left out because they reach only other
     /// [queues of the settings](crate::config::NewQueue). This happens only if the settings have the replay's queue
-    /// too, and if that queue has a binding or the replay names its events.
+    /// too, and if that queue has a binding or a route, or the replay names its events.
     pub for_others: u64,
     /// The row ids of the first ten of those events.
     pub for_others_rows: Vec<i64>,

@@ -31,10 +31,14 @@ pub(super) fn refuse_period_before_since(replay: &Replay, queue: &Queue, now: f6
         "a binding of queue {:?} has since = {since}, and the replay reaches further back",
         queue.name
     );
+    let for_other_bindings = match queue.consumer {
+        Some(_) => "replay the events that an audit with --grace 0s lists (docs/audit.md)",
+        None => "replay their types with such a copy and --until that time, and then all types with --since",
+    };
     let remedy = format!(
         "if the consumer is not meant to get any earlier event, replay with --since {since}. If it is meant to get all \
          of them, use a copy of the configuration without that since. If it is meant to get only those of its other \
-         bindings, replay the events that an audit with --grace 0s lists (docs/audit.md)"
+         bindings, {for_other_bindings}"
     );
     Err(Error::new(Kind::Invalid, what).with_remedy(remedy))
 }

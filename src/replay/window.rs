@@ -136,8 +136,9 @@ fn is_for_other_consumers(event: &Event, replay: &Replay, config: &Settings) -> 
     // Nothing depends on the bindings of a queue that others declare and that has no inbox, so they may be incomplete.
     let is_described = |queue: &&Queue| queue.is_ours || queue.consumer.is_some();
     let Some(own) = config.queue(&replay.queue).filter(is_described) else { return false };
-    // A new consumer gets its history through a queue without a binding.
-    if !replay.has_ids() && own.bindings.iter().all(|binding| binding.exchange.is_empty()) {
+    // A new consumer gets its history through a queue that has neither a binding nor a route.
+    let is_bound = own.bindings.iter().any(|binding| !binding.exchange.is_empty());
+    if !replay.has_ids() && !is_bound && !config.routing.sends_straight_to(&own.name) {
         return false;
     }
     let Ok(destination) = config.routing.route(&event.event_type).address(event) else { return false };

@@ -80,6 +80,11 @@ impl RouteTable {
         self.routes.iter().find(|route| route.event_type.matches(event_type)).unwrap_or(&self.fallback)
     }
 
+    /// Returns whether a route names this queue as its routing key on the default exchange.
+    pub(crate) fn sends_straight_to(&self, queue: &str) -> bool {
+        self.routes.iter().any(|route| route.exchange.is_empty() && route.routing_key.as_str() == queue)
+    }
+
     /// Returns the exchanges that the relay declares when it connects. Several routes may name the same one.
     pub(crate) fn declared(&self) -> impl Iterator<Item = (&str, Declare)> {
         self.routes.iter().filter_map(Route::declared)

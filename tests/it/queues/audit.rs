@@ -119,7 +119,7 @@ fn a_replay_leaves_the_listed_events_that_reach_only_other_queues() {
 }
 
 #[test]
-fn the_replay_of_a_period_to_a_bound_queue_leaves_the_events_that_reach_only_other_queues() {
+fn the_replay_of_a_period_leaves_the_events_that_reach_only_other_queues() {
     let mut consumers = Consumers::new();
     consumers.configure("", "bindings = [{ exchange = 'amq.topic', routing_key = 'order.paid' }]");
     for event_type in ["order.created", "order.paid"] {
@@ -130,10 +130,12 @@ fn the_replay_of_a_period_to_a_bound_queue_leaves_the_events_that_reach_only_oth
     shop.says(75, &replay, &["sent 1 event", "only other queues", "row:1"]);
     assert_eq!(shop.world.arrivals(mailer), ["order.paid"]);
 
-    // This is how the manual gives a new consumer the history.
-    consumers.configure("", "");
-    shop.run(0, &replay);
-    assert_eq!(shop.world.arrivals(mailer), ["order.created", "order.paid"]);
+    // Only a route leads to the mailer now. Nothing leads to the queue through which a new consumer gets the history.
+    let history = shop.world.queue();
+    consumers.configure("", &format!("[[queue]]\nname = '{history}'\ndeclare = false"));
+    shop.says(75, &replay, &["sent 0 events", "only other queues"]);
+    shop.run(0, &replay.replace(mailer, &history));
+    assert_eq!(shop.world.arrivals(&history), ["order.created", "order.paid"]);
 }
 
 #[test]
@@ -155,7 +157,7 @@ fn the_replay_of_a_period_that_begins_before_the_since_of_a_binding_is_refused()
         shop.run(0, &format!("{REPLAY} {flags}"));
         assert_eq!(shop.arrivals(), [sent]);
     }
-    shop.run(0, &format!("outboxd replay --to {} --since 1d", consumers.mailer));
+    shop.run(0, &format!("outboxd replay --to {} --type pin --since 1d", consumers.mailer));
 }
 
 #[test]

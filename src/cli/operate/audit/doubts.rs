@@ -51,7 +51,7 @@ fn warn(audit: &Audit, audited: &Audited) {
         print::note(format_args!("left out {total} of {}: {}", audit.consumer, left_out.join("; ")));
     }
 
-    warn_of_uncertain_counts(audited);
+    warn_of_uncertain_counts(audit, audited);
     warn_of_overtaken_keys(audited);
     if !audit.routing_keys.is_empty() && audited.checked() + other == 0 {
         print::warning(
@@ -61,12 +61,13 @@ fn warn(audit: &Audit, audited: &Audited) {
     }
 }
 
-fn warn_of_uncertain_counts(audited: &Audited) {
+fn warn_of_uncertain_counts(audit: &Audit, audited: &Audited) {
     if audited.maybe_purged > 0 {
         let count = events(audited.maybe_purged);
         print::warning(format_args!(
-            "counted {count} from before the inbox's oldest row or its cutoff as missing; such an event may have \
-             been handled, if its inbox row has been deleted since"
+            "counted {count} from before the inbox's oldest row or its cutoff as missing for {}; such an event may \
+             have been handled, if its inbox row has been deleted since",
+            audit.consumer
         ));
     }
 }
