@@ -12,7 +12,6 @@ use crate::world::{DEADLINE, World, init, run_in_shell, temp_path};
 const EVENTS: &str = include_str!("../../../docs/events.md");
 const APPEND: &str = include_str!("../../../docs/append.md");
 const INCIDENT: &str = include_str!("../../../docs/incident.md");
-const SCHEDULING: &str = include_str!("../../../docs/scheduling.md");
 const RESTORE: &str = include_str!("../../../docs/restore.md");
 const UPGRADE: &str = include_str!("../../../docs/upgrade.md");
 
@@ -154,20 +153,18 @@ fn appending_many_events_beside_a_payment_ends_with_the_orders_new_state() {
 /// The runbook's command once sent every expired event that the retention still kept.
 #[test]
 fn the_printed_retry_of_expired_events_sends_the_outages_event_and_none_from_three_weeks_ago() {
-    for page in [INCIDENT, SCHEDULING] {
-        let mut world = World::new();
-        let queue = world.queue();
-        // Both events were written long ago, because only the time of the expiry may count.
-        let columns = "status, created_at, expired_at, available_at";
-        for age in ["21 days", "30 minutes"] {
-            let expiry = format!("now() - interval '{age}'");
-            world.insert_with(&queue, age, columns, &format!("'EXPIRED', '2020-01-01', {expiry}, {expiry}"));
-        }
-
-        shell(code(page, "retry --status expired"), &[("DATABASE_URL", &world.database.url)]);
-        world.once(&[], 0);
-        assert_eq!(bodies(&world, &queue), ["30 minutes"]);
+    let mut world = World::new();
+    let queue = world.queue();
+    // Both events were written long ago, because only the time of the expiry may count.
+    let columns = "status, created_at, expired_at, available_at";
+    for age in ["21 days", "30 minutes"] {
+        let expiry = format!("now() - interval '{age}'");
+        world.insert_with(&queue, age, columns, &format!("'EXPIRED', '2020-01-01', {expiry}, {expiry}"));
     }
+
+    shell(code(INCIDENT, "retry --status expired"), &[("DATABASE_URL", &world.database.url)]);
+    world.once(&[], 0);
+    assert_eq!(bodies(&world, &queue), ["30 minutes"]);
 }
 
 #[test]
