@@ -93,7 +93,7 @@ pub struct Replayed {
     /// this run resumes.
     pub overtaken: u64,
     /// The number of events that this run has left out, because their route sends them straight to another queue. That
-    /// is no failure. Such an event is sent if the replay names it, its type, or the pattern of its route.
+    /// is no failure. Such an event does not count here if the replay names it, its type, or the pattern of its route.
     pub other: u64,
     /// The number of events that this run has left out because they reach only other
     /// [queues of the settings](crate::config::NewQueue). This happens only if the settings have the replay's queue

@@ -33,7 +33,10 @@ pub(super) fn refuse_period_before_since(replay: &Replay, queue: &Queue, now: f6
     );
     let for_other_bindings = match queue.consumer {
         Some(_) => "replay the events that an audit with --grace 0s lists (docs/audit.md)",
-        None => "replay their types with such a copy and --until that time, and then all types with --since",
+        None => {
+            "replay their types with such a copy, and end your period at that time with --until; then replay all \
+            types from that time on"
+        }
     };
     let remedy = format!(
         "if the consumer is not meant to get any earlier event, replay with --since {since}. If it is meant to get all \

@@ -82,7 +82,8 @@ impl RouteTable {
 
     /// Returns whether a route names this queue as its routing key on the default exchange.
     pub(crate) fn sends_straight_to(&self, queue: &str) -> bool {
-        self.routes.iter().any(|route| route.exchange.is_empty() && route.routing_key.as_str() == queue)
+        let mut routes = self.routes.iter().chain([&self.fallback]);
+        routes.any(|route| route.exchange.is_empty() && route.routing_key.as_str() == queue)
     }
 
     /// Returns the exchanges that the relay declares when it connects. Several routes may name the same one.

@@ -311,8 +311,8 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64, undecided: u64)
         let rows = Vec::from_iter(replayed.for_others_rows.iter().map(|row| format!("row:{row}"))).join(" ");
         let why = format!(
             "by the configuration, they reach only other queues than this one, such as {rows}; that is fine \
-             if --to names the right queue and no route has changed; to send them anyway, use a copy of the \
-             configuration without this queue's [[queue]]"
+             if --to names the right queue and no route has changed; to send them anyway, select only them, and \
+             use a copy of the configuration without this queue's [[queue]]"
         );
         lines.push(report::left(events(replayed.for_others)).text(why));
     }
