@@ -279,7 +279,7 @@ impl<'d> FileReader<'d> {
             if Setting::named(name).is_some() && !BINDING_KEYS.contains(&name) {
                 // Every command must report this, because it would otherwise run with the setting's default.
                 let why = "this setting is below a [[queue]] line, so TOML reads it as part of that queue; put \
-                    settings        above the first line with [[";
+                    settings above the first line with [[";
                 self.problems.push(Problem::new(origin.label(name), why));
             } else if name != "bindings" {
                 keys.entries.extend(self.entry(key, value, true, describe_key));
