@@ -1,7 +1,8 @@
 -- These statements serve the alert `unhandled`. It may run each minute, so each reads a limited number of rows.
 
 -- name: sample
--- Picks events of the hour that ended each of $waits ago. A rare type must not drown among the others, so the sample has
+-- For each wait in $waits, picks events of the hour that ended that long ago.
+-- A rare type must not drown among the others, so the sample has
 -- the newest events of each type and destination, and the kinds take turns until it is full.
 -- Index: the partial index on published_at. Locks: none.
 -- $waits float8[]: in seconds before $now

@@ -43,7 +43,7 @@ pub(super) struct Publication {
 pub(super) enum Unhandled {
     /// The event was not meant for the consumer, or the inbox could not show a loss anyway.
     ForOthers,
-    /// The event is missing if it has reached the consumer, which the operator's flags do not say.
+    /// The operator's flags do not show whether the event has reached the consumer's queue.
     DestinationInDoubt,
     /// A recorded purge may have deleted the event's row.
     BeforeCutoff,
@@ -132,7 +132,7 @@ impl Evidence {
         self.first.is_some_and(|first| first.precedes(event)) || event.published >= self.oldest
     }
 
-    /// Returns the time of that beginning, or `None` if the consumer has handled no event.
+    /// Returns the time at which the consumer began, or `None` if the consumer has handled no event.
     pub(super) fn start(&self) -> Option<f64> {
         Some(self.first.map_or(self.oldest, |first| first.published.min(self.oldest)))
             .filter(|time| time.is_finite())

@@ -15,7 +15,7 @@ use crate::route::Pattern;
 pub(super) enum Expected {
     /// The event is expected if the consumer had begun when it was published.
     Yes,
-    /// The event is expected whenever the consumer has begun, because of a binding's `since`.
+    /// The event follows its binding's `since`, so it is expected even if the consumer had not begun yet.
     BySince,
     No,
     /// Only the bindings of the consumer's queue could tell.
@@ -91,11 +91,11 @@ impl Expectation {
         let is_named = if self.routing_keys.is_empty() {
             event.is_routed_by_type
         } else {
-            // Tenants with an exchange each share their routing keys, and a replay must not give one another's events.
+            // Tenants may have an exchange each and the same routing keys, so a key does not show whose event it is.
             self.has_types || queue.is_some() || !event.has_own_exchange
         };
         match queue {
-            // A wildcard may take in a route to another consumer's queue by chance.
+            // A wide `--type` can also select events that a route sends straight to another consumer's queue.
             _ if is_named && !event.goes_to_one_queue => Expected::Yes,
             Some(queue) if self.own_queues.contains(queue) => Expected::Yes,
             Some(_) => Expected::UnlessAnotherHasIt,

@@ -39,7 +39,7 @@ pub(crate) struct Lag {
     pub(crate) late: Vec<LateQueue>,
     /// The consumers that have no row in their inbox, although an event has waited for them for `max_wait`.
     pub(crate) without_rows: Vec<String>,
-    /// The queues with a binding whose `since` is over an hour ahead, as a local time with `Z` can be.
+    /// The queues with a binding whose `since` is over an hour ahead. Its author may have written a local time as UTC.
     pub(crate) bound_later: Vec<String>,
     /// The consumers of each inbox that could not be read, with the error.
     pub(crate) unread: Vec<(Vec<String>, Error)>,
@@ -84,7 +84,7 @@ pub(crate) fn lag(outbox: &mut Outbox, max_wait: Duration) -> Result<Lag> {
     let wait_of = |queue: &Queue| seconds(queue.max_wait.unwrap_or(max_wait));
     let events =
         sample(outbox, config.queues.iter().filter(|queue| queue.consumer.is_some()).map(wait_of), now)?;
-    // The hours of different queues overlap, so each queue takes only the events of its own.
+    // The sample has an hour of events for each `max_wait`, so a queue must pick the events of its own hour.
     let overdue = |queue: &Queue| {
         let hour = now - wait_of(queue) - 3600.0..=now - wait_of(queue);
         let is_overdue = |PublishedRow { publication, .. }: &&PublishedRow| {
@@ -220,7 +220,8 @@ fn read_inboxes(
             }
         }
         if !threads.is_empty() {
-            // The wait may outlast the limit for an idle transaction, and a pooler may have only one session for both.
+            // Waiting for the threads may outlast the limit for an idle transaction. A pooler may also have only one
+            // session for the outbox and an inbox.
             outbox.end_shared_transaction();
         }
         for (consumers, thread) in threads {
@@ -261,12 +262,13 @@ fn ask_other_database(
     let mut session = SessionOpener::default().open(inbox.as_ref().unwrap_or(&config.database))?;
     session.is_sharing = true;
     let receipts = ask(&mut session, inbox.as_ref(), wanted, Some(clock));
-    // The answers are complete, so a session that is lost now costs nothing.
+    // The transaction has only read, and its results are here, so an error in ending it does not matter.
     let _ = session.stop_sharing();
     receipts
 }
 
-/// Returns the receipts of each consumer in `wanted`, in the same order. `clock` is given if the inbox has its own.
+/// Returns the receipts of each consumer in `wanted`, in the same order. `clock` is needed for an inbox in another
+/// database, whose clock may differ.
 fn ask(
     session: &mut DatabaseSession,
     inbox: Option<&Database>,

@@ -277,8 +277,8 @@ impl Audited {
             Unhandled::BeforeStart if evidence.expectation.has_queues() => {
                 self.not_known += 1;
                 self.before_start += u64::from(!is_in_grace);
-                // The time is printed in whole milliseconds. A filter may hide later events, but not the first handled
-                // one.
+                // The printed `since` has whole milliseconds, and must follow this event. A filter may hide further
+                // such events, so `since` must not precede the consumer's first handled event either.
                 self.start = self.start.max(event.published + 0.001).max(evidence.start().unwrap_or(0.0));
             }
             Unhandled::BeforeStart | Unhandled::BeforeCutoff => self.not_known += 1,

@@ -51,7 +51,7 @@ pub(crate) enum InboxRow {
     },
 }
 
-/// The event to ask about, and the consumers that are to be listed even if they have no row.
+/// Says which event to look up in an inbox. The result lists these `consumers` even if the inbox has no row of them.
 #[derive(Clone, Copy)]
 pub(crate) struct Wanted<'a> {
     pub(crate) event_id: &'a str,

@@ -43,8 +43,8 @@ impl Depth {
 pub(crate) struct Observation {
     /// An event or a row that has waited for longer than this is late.
     pub(crate) late_after: Duration,
-    /// A published event may wait this long for a consumer whose queue does not say. A view that leaves this `None`
-    /// reads no inbox, as a relay's status page must not.
+    /// A published event may wait this long for a consumer whose queue has no `max_wait`. With `None`, no inbox is
+    /// read. The status page uses that, because a relay must not open an inbox.
     pub(crate) max_wait: Option<Duration>,
     pub(crate) counts: Option<Unfinished>,
     pub(crate) backlog: Option<Backlog>,

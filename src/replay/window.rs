@@ -133,7 +133,8 @@ fn is_for_another_queue(event: &Event, replay: &Replay, config: &Settings) -> bo
 /// is piped to the queue of another, or if `--type` is wider than the queue's bindings. A binding's `since` does not
 /// count here, so that a consumer can get earlier events.
 fn is_for_other_consumers(event: &Event, replay: &Replay, config: &Settings) -> bool {
-    // Nothing depends on the bindings of a queue that others declare and that has no inbox, so they may be incomplete.
+    // Only `declare` and the audit need complete bindings. A queue that uses neither may list only some of its
+    // bindings, so they cannot decide which events to leave out.
     let is_described = |queue: &&Queue| queue.is_ours || queue.consumer.is_some();
     let Some(own) = config.queue(&replay.queue).filter(is_described) else { return false };
     // A new consumer gets its history through a queue that has neither a binding nor a route.

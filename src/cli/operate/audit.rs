@@ -91,7 +91,7 @@ pub(super) fn audit(matches: &ArgMatches, environment: &Environment) -> std::res
 
     if let Some(path) = filter::one::<PathBuf>(matches, METRICS_FILE) {
         let audited = results.iter().map(Option::as_ref).chain(std::iter::repeat(None));
-        // Without a consumer, the old file stays, and its timestamps raise the alert.
+        // If no consumer is known, the old file stays, and Prometheus then alerts on its outdated timestamps.
         if !consumers.is_empty() {
             if let Err(error) =
                 file::write(&path, &of_audit(&Vec::from_iter(consumers.iter().copied().zip(audited))))

@@ -22,7 +22,7 @@ fn warn(audit: &Audit, audited: &Audited) {
     let Audited { on_their_way, other, .. } = *audited;
     // These events get a message of their own.
     let not_known = audited.not_known - audited.reused - audited.before_start;
-    // With queues, the other consumers' events are no news.
+    // Without flags, the bindings have left these events out, so they need no note.
     let other = if audit.filter.event_types.is_empty() && audit.routing_keys.is_empty() { 0 } else { other };
 
     let mut left_out = Vec::new();
